@@ -1,6 +1,11 @@
 //! The traffic of a gateway in the last hour, and the capacity of its cluster.
 
+use std::collections::BTreeSet;
+
+use domain::view::Health;
 use serde::{Deserialize, Serialize};
+
+use crate::status::NodeInfo;
 
 /// The samples that a gateway has taken since its start, for at most an hour.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -59,7 +64,7 @@ pub struct TrafficSample {
     pub capacity: Capacity,
 }
 
-/// The total and used space of the disks of all data nodes.
+/// The total and used space of the disks of all data nodes. Shared space is counted once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Capacity {
@@ -69,4 +74,59 @@ pub struct Capacity {
     pub total_bytes: Option<u64>,
     /// The number of nodes in these sums.
     pub nodes: usize,
+}
+
+impl Capacity {
+    /// Adds up the space of the nodes that are not down. Each pool of space is counted once.
+    pub fn of(nodes: &[NodeInfo]) -> Self {
+        let add = |sum: Option<u64>, bytes| Some(sum.unwrap_or(0).saturating_add(bytes));
+        let mut capacity = Self::default();
+        let mut pools = BTreeSet::new();
+        for node in nodes.iter().filter(|node| node.health != Health::Down) {
+            let (Some(total), Some(free)) = (node.total_bytes, node.free_bytes) else {
+                continue;
+            };
+            capacity.nodes += 1;
+            if node.pool.is_none_or(|pool| pools.insert(pool)) {
+                capacity.used_bytes = add(capacity.used_bytes, total.saturating_sub(free));
+                capacity.total_bytes = add(capacity.total_bytes, total);
+            }
+        }
+        capacity
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn node(health: &str, total_bytes: Option<u64>, pool: Option<u64>) -> NodeInfo {
+        let node = json!({
+            "id": 1, "name": "", "addr": "", "state": "In", "health": health, "class": "",
+            "domain": "", "weight": 1, "lost": false,
+            "free_bytes": 10, "total_bytes": total_bytes, "pool": pool,
+        });
+        serde_json::from_value(node).unwrap()
+    }
+
+    #[test]
+    fn capacity_counts_each_known_pool_once() {
+        #[rustfmt::skip]
+        let cases = [
+            // case               the second node                    used and total bytes
+            ("another pool",      node("Up", Some(200), Some(2)),    (280, 300)),
+            ("an unknown pool",   node("Up", Some(200), None),       (280, 300)),
+            ("the same pool",     node("Up", Some(100), Some(1)),    (90, 100)),
+            ("an unknown size",   node("Up", None, Some(2)),         (90, 100)),
+            ("a dead node",       node("Down", Some(200), Some(2)),  (90, 100)),
+        ];
+        for (case, second, expected) in cases {
+            let sum = Capacity::of(&[node("Up", Some(100), Some(1)), second]);
+            let found = sum.used_bytes.zip(sum.total_bytes);
+            assert_eq!(found, Some(expected), "{case}");
+        }
+        assert_eq!(Capacity::of(&[]).total_bytes, None);
+    }
 }

@@ -33,7 +33,7 @@ pub trait OtherServers: Send + Sync {
 pub enum Topic {
     /// Requests the server's recent client requests, as a `Trace`.
     Trace(Box<TraceQuery>),
-    /// Requests the server's traffic of the last hour, as a `TrafficReport`.
+    /// Requests the server's traffic of the last hour, as `Measurements`.
     Traffic,
     /// Requests the server's `KeyUses`.
     KeyUses,

@@ -116,7 +116,7 @@ pub async fn why(call: Call, which: WhichRequest, _: Nothing) -> Outcome<Explana
 }
 
 pub async fn own_traffic(call: Call, _: Nothing, _: Nothing) -> Outcome<TrafficReport> {
-    Ok(call.local.traffic.report())
+    Ok(call.local.traffic.report().into())
 }
 
 pub async fn traffic(call: Call, _: Nothing, _: Nothing) -> Outcome<TrafficReport> {

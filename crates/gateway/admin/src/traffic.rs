@@ -6,6 +6,8 @@
 
 mod bodies;
 mod history;
+mod latencies;
+mod measurements;
 mod sum;
 mod totals;
 
@@ -15,7 +17,7 @@ use std::time::Duration;
 use admin_api::endpoints::NODES;
 use admin_api::endpoints::responses::NodeList;
 use admin_api::status::NodeInfo;
-use admin_api::traffic::{Capacity, TrafficReport};
+use admin_api::traffic::Capacity;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
@@ -28,7 +30,8 @@ use platform::sync::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 
 pub use self::bodies::{Api, ByteCounters};
-use self::history::{History, PERIOD, capacity_of};
+use self::history::{History, PERIOD};
+pub(crate) use self::measurements::Measurements;
 pub(crate) use self::sum::sum;
 use self::totals::Totals;
 
@@ -51,7 +54,7 @@ impl Traffic {
     }
 
     /// Returns the samples of the last hour.
-    pub fn report(&self) -> TrafficReport {
+    pub(crate) fn report(&self) -> Measurements {
         self.history
             .lock()
             .report(Instant::now(), self.clock.wall_ms())
@@ -65,7 +68,7 @@ impl Traffic {
             ticks.tick().await;
             let nodes = timeout(CAPACITY_WITHIN, nodes(&admin, &token)).await;
             let capacity = match nodes {
-                Ok(Some(nodes)) => capacity_of(nodes.iter().map(disk)),
+                Ok(Some(nodes)) => Capacity::of(&nodes),
                 Ok(None) | Err(_) => Capacity::default(),
             };
             let totals = Totals::read(&metrics, &bytes);
@@ -86,16 +89,9 @@ async fn nodes(admin: &Router, token: &Secret) -> Option<Vec<NodeInfo>> {
     Some(list.nodes)
 }
 
-fn disk(node: &NodeInfo) -> Option<history::Disk> {
-    Some(history::Disk {
-        free_bytes: node.free_bytes?,
-        total_bytes: node.total_bytes?,
-    })
-}
-
 #[cfg(test)]
 mod tests {
-
+    use admin_api::traffic::TrafficReport;
     use bootstrap::SystemClock;
 
     use super::*;
@@ -117,7 +113,7 @@ mod tests {
     /// Returns the requests for S3 in each sample, once there are `count` samples.
     async fn requests(traffic: &Traffic, count: usize) -> Vec<f64> {
         for _ in 0..100 {
-            let samples = traffic.history.lock().report(Instant::now(), 0).samples;
+            let samples = TrafficReport::from(traffic.report()).samples;
             if samples.len() >= count {
                 assert!(
                     samples

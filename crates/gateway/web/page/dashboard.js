@@ -8,7 +8,7 @@ import { caller, endpoint } from './caller.js';
 import { ask, field } from './dialog.js';
 import { add } from './identities.js';
 import { command } from './names.js';
-import { areOnOneDisk, isAway } from './node.js';
+import { isAway } from './node.js';
 import * as overview from './overview.js';
 import * as repair from './repair.js';
 import { state } from './state.js';
@@ -25,6 +25,8 @@ const MOST_FINDINGS = 8;
 
 /** Notes of one kind must leave room for the others. */
 const MOST_ALIKE = 2;
+
+const percent = new Intl.NumberFormat('en', { style: 'percent', maximumSignificantDigits: 3 });
 
 /** @param {import('./console.js').Visit} visit */
 export async function open({ draw }) {
@@ -122,14 +124,15 @@ function aboutSpace(space) {
 function figures({ nodes, space, compression }, usage, traffic) {
   const savedBytes = compression ? compression.original_bytes - compression.compressed_bytes : 0;
   const saving = savedBytes > 0 ? `; compression saves ${size(savedBytes)} before deduplication` : '';
-  const disks = nodes.filter(node => !isAway(node)).slice(0, areOnOneDisk(nodes) ? 1 : undefined);
+  // The nodes of one pool share their space, and each of them reports all of it.
+  const disks = [...new Map(nodes.filter(node => !isAway(node)).map(node => [node.pool ?? node.addr, node])).values()];
   const buckets = usage?.buckets ?? [];
   const isPartial = usage?.next || buckets.some(it => !it.is_counted);
   const samples = traffic?.samples ?? [];
   const requests = sum(samples, it => (it.s3_requests_per_s + it.native_requests_per_s) * it.seconds);
   /** @param {'server_errors_per_s' | 'client_errors_per_s'} name */
-  const share = name =>
-    `${Number(((100 * sum(samples, it => it[name] * it.seconds)) / (requests || 1)).toPrecision(2))} %`;
+  const share = name => percent.format(sum(samples, it => it[name] * it.seconds) / (requests || 1)).replace('%', ' %');
+  const missing = traffic?.unreachable?.length ? `; without ${traffic.unreachable.join(', ')} (no response)` : '';
   const tiles = [
     [
       'Stored',
@@ -146,11 +149,15 @@ function figures({ nodes, space, compression }, usage, traffic) {
           size(sum(disks, it => it.free_bytes)),
           `of ${size(sum(disks, it => it.total_bytes))} on ${count(disks.length, 'disk')}`,
         ],
-    ['Requests', samples.length && number(Math.round(requests)), 'measured in the last hour'],
+    [
+      'Requests',
+      samples.length && number(Math.round(requests)),
+      `in the last hour, or since each server started${missing}`,
+    ],
     [
       'Failed requests',
       samples.length && share('server_errors_per_s'),
-      `${share('client_errors_per_s')} refused or not found`,
+      `${share('client_errors_per_s')} refused or not found${missing}`,
     ],
   ];
   return html`<dl class="tiles">${tiles.map(

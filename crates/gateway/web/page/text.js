@@ -17,11 +17,8 @@ export function size(bytes) {
   return `${value.toFixed(digits)} ${units[unit]}`;
 }
 
-/** Returns two sizes in the same unit, such as `10.3 of 64 GiB`. */
-export function part(bytes, all) {
-  const unit = unitOf(all);
-  return `${(bytes / 1024 ** unit).toFixed(1)} of ${Math.round(all / 1024 ** unit)} ${units[unit]}`;
-}
+/** Returns two sizes, such as `10.3 of 64.0 GiB` or `10.3 GiB of 3.64 TiB`. */
+export const part = (bytes, all) => `${unitOf(bytes) === unitOf(all) ? size(bytes).split(' ')[0] : size(bytes)} of ${size(all)}`;
 
 /** Returns a time such as `43 s` or `12 min`. */
 export function span(seconds) {

@@ -1,9 +1,8 @@
 // The page "Requests": charts of the whole cluster for the last hour. Its second tab is in trace.js.
 import { html, nothing } from './view.js';
-import { clusterStatus, get } from './api.js';
+import { get } from './api.js';
 import { may } from './caller.js';
 import { chart, nearest } from './chart.js';
-import { areOnOneDisk } from './node.js';
 import { size } from './text.js';
 import * as trace from './trace.js';
 import { when } from './widgets.js';
@@ -155,18 +154,12 @@ function requests(samples, axis) {
  * @param {TimeAxis} axis
  */
 function capacity(samples, axis) {
-  // Each node reports the whole disk that it shares with the others.
-  const isShared = areOnOneDisk(clusterStatus()?.nodes ?? []);
   /** @param {'used_bytes' | 'total_bytes'} field */
-  const values = field =>
-    samples.map(sample => {
-      const bytes = sample[field] ?? null;
-      return bytes !== null && isShared ? bytes / sample.nodes : bytes;
-    });
+  const values = field => samples.map(sample => sample[field] ?? null);
   return html`<section aria-labelledby="cluster">
     <h2 id="cluster">All disks</h2>
-    <p class="soft small">${isShared ? 'The shared disk' : 'The total of all disks'}.
-      Used space includes all copies, and the files of other programs.</p>
+    <p class="soft small">The total of all disks that respond. Used space includes all copies, the files of other programs,
+      and the space that file systems reserve.</p>
     <div class="charts">${chart(
       {
         title: 'Capacity',

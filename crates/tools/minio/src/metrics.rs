@@ -13,6 +13,7 @@ use admin_api::endpoints::{LOCAL_STATUS, STATUS};
 use admin_api::status::ClusterStatus;
 use admin_api::status::data_health::HealthCode;
 use admin_api::status::servers::LocalStatus;
+use admin_api::traffic::Capacity;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use domain::view::Health;
@@ -157,9 +158,6 @@ fn add_counts(gauges: &mut Gauges, store: &Store, local: &LocalStatus) {
 
 /// Adds the space of the store, and that of this server's drives.
 fn add_space(gauges: &mut Gauges, status: &ClusterStatus) {
-    let mut raw_total = 0_u64;
-    let mut raw_free = 0_u64;
-    let mut pools = Vec::new();
     let own_prefix = format!("{}:", gauges.server);
     for node in status
         .nodes
@@ -169,12 +167,6 @@ fn add_space(gauges: &mut Gauges, status: &ClusterStatus) {
         let (Some(total), Some(free)) = (node.total_bytes, node.free_bytes) else {
             continue;
         };
-        // Drives on one file system share their space.
-        if node.pool.is_none() || !pools.contains(&node.pool) {
-            pools.push(node.pool);
-            raw_total = raw_total.saturating_add(total);
-            raw_free = raw_free.saturating_add(free);
-        }
         if let Some(path) = node
             .disk
             .as_ref()
@@ -192,6 +184,9 @@ fn add_space(gauges: &mut Gauges, status: &ClusterStatus) {
         }
     }
 
+    let capacity = Capacity::of(&status.nodes);
+    let raw_total = capacity.total_bytes.unwrap_or(0);
+    let raw_free = raw_total.saturating_sub(capacity.used_bytes.unwrap_or(0));
     let space = status.space.as_ref();
     let usable_free = space.map(|space| space.usable_bytes);
     let usable_total = store_share(status).map(|share| (raw_total as f64 * share) as u64);

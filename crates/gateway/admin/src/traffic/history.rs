@@ -4,9 +4,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use admin_api::traffic::{Capacity, TrafficReport, TrafficSample};
+use admin_api::traffic::{Capacity, TrafficSample};
 use tokio::time::Instant;
 
+use super::measurements::{Measurement, Measurements};
 use super::totals::Totals;
 
 /// The time between two samples. With this period, an hour has about one sample for each pixel of a
@@ -14,38 +15,17 @@ use super::totals::Totals;
 pub const PERIOD: Duration = Duration::from_secs(10);
 
 /// The time for which a sample is shown.
-const KEPT: Duration = Duration::from_secs(3600);
+pub const KEPT: Duration = Duration::from_secs(3600);
 
-/// Maximum number of samples in memory. They take about 50 KiB.
+/// Maximum number of samples in memory. They take about 100 KiB.
 const MAX_SAMPLES: usize = (KEPT.as_secs() / PERIOD.as_secs()) as usize;
 
 /// A ring of samples. Their times are monotonic, so a step of the wall clock changes no rate.
 pub struct History {
     /// Each sample with the end of its period, oldest first.
-    samples: VecDeque<(Instant, TrafficSample)>,
+    samples: VecDeque<(Instant, Measurement)>,
     /// The start of the current period, and the totals at that time.
     last: (Instant, Totals),
-}
-
-/// The file system of a data node.
-pub struct Disk {
-    pub free_bytes: u64,
-    pub total_bytes: u64,
-}
-
-/// Adds up the capacity of the disks. `None` stands for a disk of unknown size, which is left out.
-pub fn capacity_of(disks: impl Iterator<Item = Option<Disk>>) -> Capacity {
-    let add = |sum: Option<u64>, bytes| Some(sum.unwrap_or(0).saturating_add(bytes));
-    disks
-        .flatten()
-        .fold(Capacity::default(), |sum, disk| Capacity {
-            used_bytes: add(
-                sum.used_bytes,
-                disk.total_bytes.saturating_sub(disk.free_bytes),
-            ),
-            total_bytes: add(sum.total_bytes, disk.total_bytes),
-            nodes: sum.nodes + 1,
-        })
 }
 
 impl History {
@@ -77,35 +57,39 @@ impl History {
             server_errors_per_s: rate(period.server_errors),
             received_bytes_per_s: rate(period.received_bytes),
             sent_bytes_per_s: rate(period.sent_bytes),
-            p50_seconds: period.latency(0.5),
-            p99_seconds: period.latency(0.99),
+            p50_seconds: period.latencies.percentile(0.5),
+            p99_seconds: period.latencies.percentile(0.99),
             capacity,
         };
 
         if self.samples.len() == MAX_SAMPLES {
             self.samples.pop_front();
         }
-        self.samples.push_back((now, sample));
+        let latencies = Some(period.latencies);
+        self.samples
+            .push_back((now, Measurement { sample, latencies }));
         self.last = (now, totals);
     }
 
     /// Returns the samples of the hour before `now`, at which the wall clock shows `now_ms`.
-    pub fn report(&self, now: Instant, now_ms: u64) -> TrafficReport {
+    pub fn report(&self, now: Instant, now_ms: u64) -> Measurements {
         let recent = self.samples.iter().filter(|(end, _)| now - *end <= KEPT);
-        let samples = recent.map(|(end, sample)| TrafficSample {
-            time_ms: now_ms.saturating_sub((now - *end).as_millis() as u64),
-            ..sample.clone()
+        let samples = recent.map(|(end, measurement)| {
+            let mut dated = measurement.clone();
+            dated.sample.time_ms = now_ms.saturating_sub((now - *end).as_millis() as u64);
+            dated
         });
-        TrafficReport {
+        Measurements {
             now_ms,
             samples: samples.collect(),
-            unreachable: Vec::new(),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use admin_api::traffic::TrafficReport;
+
     use super::*;
 
     /// Returns totals in which each counter is a different multiple of `count`.
@@ -128,7 +112,7 @@ mod tests {
         for (periods, count) in [(1, 100), (1, 150), (5, 300)] {
             history.add(start + periods * PERIOD, totals(count), Capacity::default());
         }
-        let report = history.report(start + 6 * PERIOD, 1_000_000);
+        let report = TrafficReport::from(history.report(start + 6 * PERIOD, 1_000_000));
         let rows = report.samples.iter().map(|sample| {
             let rates = [
                 sample.s3_requests_per_s,
@@ -155,25 +139,11 @@ mod tests {
             history.add(start + nth * PERIOD, totals(0), Capacity::default());
         }
         assert_eq!(history.samples.len(), 360);
-        let report = history.report(start + 1000 * PERIOD, 10_000_000);
+        let report = TrafficReport::from(history.report(start + 1000 * PERIOD, 10_000_000));
         let times: Vec<_> = report.samples.iter().map(|sample| sample.time_ms).collect();
         assert_eq!((times[0], times[359]), (6_410_000, 10_000_000));
 
         // Samples also expire if no new ones replace them.
         assert_eq!(history.report(start + 1359 * PERIOD, 0).samples.len(), 2);
-    }
-
-    #[test]
-    fn capacity_adds_the_known_disks() {
-        let disk = |free_bytes, total_bytes| {
-            Some(Disk {
-                free_bytes,
-                total_bytes,
-            })
-        };
-        let sum = capacity_of([disk(10, 100), None, disk(150, 200)].into_iter());
-        let found = (sum.used_bytes, sum.total_bytes, sum.nodes);
-        assert_eq!(found, (Some(140), Some(300), 2));
-        assert_eq!(capacity_of([None].into_iter()).total_bytes, None);
     }
 }

@@ -1,14 +1,13 @@
 //! Reads the counters of clients' requests from the metrics.
 
-use std::collections::BTreeMap;
-
-use bootstrap::metrics::{BUCKET_SECONDS, Histogram, Metrics, Outcome};
+use bootstrap::metrics::{Histogram, Metrics, Outcome};
 
 use super::bodies::ByteCounters;
+use super::latencies::Latencies;
 
 /// The counts of a gateway for S3 and the native API. Administration, health checks and the
 /// requests between processes are left out.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Totals {
     /// Includes IAM and STS.
     pub s3_requests: u64,
@@ -19,13 +18,8 @@ pub struct Totals {
     pub server_errors: u64,
     pub received_bytes: u64,
     pub sent_bytes: u64,
-    /// For each bound in microseconds, the requests that took at most this time. The last bound is
-    /// [`UNBOUNDED`].
-    pub latencies: BTreeMap<u64, u64>,
+    pub latencies: Latencies,
 }
-
-/// The upper bound of the last histogram bucket, which counts all requests.
-const UNBOUNDED: u64 = u64::MAX;
 
 impl Totals {
     /// Returns the counts since the start of the process.
@@ -44,10 +38,8 @@ impl Totals {
     /// Returns what was counted after `earlier`. No difference is below 0.
     pub fn since(&self, earlier: &Self) -> Self {
         let more = |count: fn(&Self) -> u64| count(self).saturating_sub(count(earlier));
-        let latencies = self.latencies.iter().map(|(bound, count)| {
-            let before = earlier.latencies.get(bound).copied().unwrap_or(0);
-            (*bound, count.saturating_sub(before))
-        });
+        let mut latencies = self.latencies;
+        latencies.add(&earlier.latencies, -1.0);
         Self {
             s3_requests: more(|totals| totals.s3_requests),
             native_requests: more(|totals| totals.native_requests),
@@ -55,29 +47,8 @@ impl Totals {
             server_errors: more(|totals| totals.server_errors),
             received_bytes: more(|totals| totals.received_bytes),
             sent_bytes: more(|totals| totals.sent_bytes),
-            latencies: latencies.collect(),
+            latencies,
         }
-    }
-
-    /// Returns the seconds within which `share` of the responses began, or `None` without requests.
-    ///
-    /// Like `histogram_quantile` of Prometheus, it assumes that the times within a bucket are
-    /// spread evenly, and returns the highest bound for times above it.
-    pub fn latency(&self, share: f64) -> Option<f64> {
-        let all = *self.latencies.get(&UNBOUNDED).filter(|all| **all > 0)?;
-        let rank = share * all as f64;
-        let mut lower_s = 0.0;
-        let mut faster = 0.0;
-        for (&bound, &count) in self.latencies.range(..UNBOUNDED) {
-            let upper_s = bound as f64 / 1e6;
-            let count = count as f64;
-            if count >= rank {
-                return Some(lower_s + (upper_s - lower_s) * (rank - faster) / (count - faster));
-            }
-            lower_s = upper_s;
-            faster = count;
-        }
-        Some(lower_s)
     }
 
     fn add(&mut self, outcome: Outcome, histogram: &Histogram) {
@@ -87,16 +58,10 @@ impl Totals {
             _ => return,
         };
 
-        let mut count = 0;
-        for (seconds, more) in BUCKET_SECONDS.into_iter().zip(histogram.counts) {
-            count += more;
-            // The cast turns infinity into `UNBOUNDED`.
-            *self
-                .latencies
-                .entry((seconds * 1e6).round() as u64)
-                .or_default() += count;
-        }
+        let latencies = Latencies(histogram.counts.map(|count| count as f64));
+        self.latencies.add(&latencies, 1.0);
 
+        let count: u64 = histogram.counts.iter().sum();
         *requests += count;
         match outcome.status {
             "4xx" => self.client_errors += count,
@@ -140,7 +105,7 @@ mod tests {
         let totals = record(&metrics, &[]);
         assert_eq!((totals.s3_requests, totals.native_requests), (4, 2));
         assert_eq!((totals.client_errors, totals.server_errors), (2, 1));
-        assert_eq!(totals.latencies[&1000], 6);
+        assert_eq!(totals.latencies.0[0], 6.0);
     }
 
     #[test]
@@ -161,7 +126,8 @@ mod tests {
             let period = record(&metrics, &requests).since(&earlier);
             let micros = |share| {
                 period
-                    .latency(share)
+                    .latencies
+                    .percentile(share)
                     .map(|seconds| (seconds * 1e6).round() as u64)
             };
             assert_eq!(micros(0.5).zip(micros(0.99)), expected, "{case}");
@@ -172,6 +138,7 @@ mod tests {
     fn lower_counters_give_no_traffic() {
         let earlier = record(&Metrics::new(), &[(5, 1)]);
         let period = record(&Metrics::new(), &[(2, 1)]).since(&earlier);
-        assert_eq!((period.s3_requests, period.latency(0.5)), (0, None));
+        assert_eq!(period.s3_requests, 0);
+        assert_eq!(period.latencies.percentile(0.5), None);
     }
 }

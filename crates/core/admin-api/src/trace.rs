@@ -7,12 +7,17 @@ use crate::status::warning::Step;
 /// Maximum number of requests in a [`Trace`].
 pub const MAX_REQUESTS: usize = 1000;
 
+/// An extension of an S3 request which says that the web console has sent it.
+#[derive(Clone, Copy)]
+pub struct FromConsole;
+
 /// Selects requests. All given fields must match.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct TraceQuery {
-    /// Only requests with a status of 400 or more.
+    /// Only requests with a status of 400 or more, except for the reads with which the web console
+    /// has found out that a setting or an object does not exist.
     pub errors: bool,
     /// Only requests within this many seconds before now.
     pub since_seconds: Option<u64>,
@@ -88,6 +93,9 @@ pub struct TracedRequest {
     /// method.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signed_method: Option<String>,
+    /// Whether its error is a normal result for its sender, so that the filter `errors` skips it.
+    #[serde(skip)]
+    pub is_expected: bool,
 }
 
 impl TracedRequest {

@@ -23,10 +23,27 @@ export async function open({ draw }) {
   let trace = await get('trace', filter);
   let missed = 0;
   let isPaused = false;
+  /** Whether the reader moves through the list with the keyboard. A click leaves the focus there as well. */
+  let usesKeys = false;
+
+  /** @param {Event} event */
+  function noteInput(event) {
+    // Escape has closed a dialog, which may have been opened in either way.
+    if (!(event instanceof KeyboardEvent)) usesKeys = false;
+    else if (event.key !== 'Escape') usesKeys = true;
+  }
+
+  /** Returns why no rows are added, or `undefined`. Rows must not move while the reader aims at one. */
+  function standstill() {
+    if (isPaused) return 'Paused.';
+    if (document.querySelector('dialog[open]')) return 'Paused while the dialog is open.';
+    if (document.querySelector('.trace:hover')) return 'Paused while you point at the list.';
+    if (usesKeys && document.querySelector('.trace:focus-within')) return 'Paused while the focus is in the list.';
+    return undefined;
+  }
 
   async function follow() {
-    // Rows must not move while the reader aims at one.
-    if (isPaused || document.querySelector('.trace:is(:hover, :focus-within), dialog[open]')) return;
+    if (standstill()) return;
     const before = trace;
     const news = await get('trace', { ...filter, after: trace.cursor });
     if (before !== trace) return;
@@ -70,8 +87,10 @@ export async function open({ draw }) {
       ${Object.entries(inputs).map(([name, label]) => html`<input name=${name} aria-label=${label} placeholder=${label}>`)}
       ${checkbox('errors', 'Only errors')}<button>Filter</button>
       <button type="button" @click=${pause}>${isPaused ? 'Continue' : 'Pause'}</button></form>
+    <p class="soft small" id="live" role="status">${standstill() ?? 'New requests appear at the top.'}</p>
     ${alert(progress.problem)}${missingServers(trace.unreachable)}
-    ${trace.requests.length ? table(trace.requests.toReversed()) : html`<p class="blank">No such request is known.</p>`}
+    <div @keyup=${noteInput} @pointerdown=${noteInput}>
+      ${trace.requests.length ? table(trace.requests.toReversed()) : html`<p class="blank">No such request is known.</p>`}</div>
     ${when(missed, () => html`<p class="soft small">This page has missed ${count(missed, 'request')}.</p>`)}
     ${copyable(
       command(

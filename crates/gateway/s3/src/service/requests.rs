@@ -178,6 +178,7 @@ fn matches(request: &TracedRequest, query: &TraceQuery, now_ms: u64) -> bool {
     let is_denied = request.denial.is_some() || request.error.as_deref() == Some("AccessDenied");
     let age_ms = now_ms.saturating_sub(request.time_ms);
     query.since_seconds.is_none_or(|max| age_ms / 1000 < max)
+        && !(query.errors && request.is_expected)
         && query
             .bucket
             .as_ref()
@@ -223,6 +224,26 @@ mod tests {
             ..TraceQuery::default()
         };
         assert_eq!(requests.trace(&query, 1, 0).requests.len(), 1);
+    }
+
+    #[test]
+    fn an_expected_error_is_found_only_by_its_status() {
+        let requests = Requests::default();
+        add(&requests, 404, 1);
+        requests.add(TracedRequest {
+            status: 404,
+            is_expected: true,
+            ..TracedRequest::default()
+        });
+        for (errors, status, count) in [(true, None, 1), (false, Some(404), 2), (false, None, 2)] {
+            let query = TraceQuery {
+                errors,
+                status,
+                ..TraceQuery::default()
+            };
+            let found = requests.trace(&query, 1, 0).requests;
+            assert_eq!(found.len(), count, "{query:?}");
+        }
     }
 
     #[test]

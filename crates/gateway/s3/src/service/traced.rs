@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use admin_api::diagnostics::Authorship;
-use admin_api::trace::{Denial, TracedRequest};
+use admin_api::trace::{Denial, FromConsole, TracedRequest};
 use api::routes::CallerName;
 use axum::http::Method;
 use axum::http::request::Parts;
@@ -132,6 +132,10 @@ pub(super) fn record(
         }
         Err(error) => {
             request.status = error.code.status().as_u16();
+            // The console reads a setting or an object to find out whether it exists.
+            request.is_expected = request.status == 404
+                && parts.method.is_safe()
+                && parts.extensions.get::<FromConsole>().is_some();
             if request.status >= 400 {
                 add_error(s3_service, audit, error, &mut request);
             }

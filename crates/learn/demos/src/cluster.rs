@@ -211,6 +211,15 @@ pub trait Cluster: Send {
     fn wipe(&mut self, who: ProcessId) -> Result<(), DemoError>;
     /// Sends a signal to a running process. After `Kill`, returns when the process has ended.
     async fn signal(&mut self, who: ProcessId, signal: Signal) -> Result<(), DemoError>;
+    /// Makes sure that no file changes while the next command reads the directories.
+    async fn freeze_files(&mut self) -> Result<(), DemoError> {
+        for (who, condition) in self.processes() {
+            if condition != Condition::Dead {
+                self.signal(who, Signal::Kill).await?;
+            }
+        }
+        Ok(())
+    }
     /// Disconnects a coordinator from others, or reconnects it.
     fn link(&mut self, who: ProcessId, link: Link) -> Result<(), DemoError>;
     /// Returns all processes and their states.

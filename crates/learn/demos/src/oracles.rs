@@ -18,7 +18,7 @@ use admin_api::endpoints::{META_INFO, STATUS};
 use domain::ChunkId;
 use tokio::time::Instant;
 
-use crate::cluster::{Condition, DemoError, Signal};
+use crate::cluster::{Condition, DemoError};
 use crate::disks::{CONDITION_TIMEOUT, POLL_INTERVAL};
 use crate::repairs::is_settled;
 use crate::servers::Layout;
@@ -52,6 +52,8 @@ struct Placement {
     wrong: Vec<String>,
     /// Copies that are missing on a node that should have them.
     missing: Vec<String>,
+    /// The number of further copies that are missing because the script has deleted them.
+    deleted: usize,
     /// Whether the metadata reports at least as many degraded or misplaced chunks as there are
     /// chunks with a missing copy.
     known: bool,
@@ -114,6 +116,7 @@ impl Stage {
             let Placement {
                 wrong,
                 missing,
+                deleted,
                 known,
             } = self.compare_placement().await?;
             let passed_over = missing.len();
@@ -121,12 +124,14 @@ impl Stage {
             if wrong.is_empty() && (missing.is_empty() || is_accepted) {
                 let wanted = self.wanted("")?;
                 let copies: usize = wanted.values().map(|place| place.must.len()).sum();
-                let there = copies - passed_over;
-                let exceptions = if passed_over > 0 {
-                    format!("; the other {passed_over} are listed as missing")
-                } else {
-                    String::new()
-                };
+                let there = copies - passed_over - deleted;
+                let mut exceptions = String::new();
+                if passed_over > 0 {
+                    exceptions += &format!("; the other {passed_over} are listed as missing");
+                }
+                if deleted > 0 {
+                    exceptions += &format!("; the script has deleted {deleted} more");
+                }
                 return Ok(format!(
                     "{there} copies of {} chunks are where the formula puts them{exceptions}",
                     wanted.len()
@@ -156,18 +161,19 @@ impl Stage {
         }
         let mut wrong = Vec::new();
         let mut missing = Vec::new();
+        let mut deleted = 0;
         let mut surplus = BTreeSet::new();
         let mut short = BTreeSet::new();
 
         for (id, place) in &wanted {
             let on = found.get(id).cloned().unwrap_or_default();
-            for node in place
-                .must
-                .difference(&on)
-                .filter(|node| !self.is_damaged(**node, *id))
-            {
-                missing.push(format!("{id} is missing on {node}"));
-                short.insert(*id);
+            for node in place.must.difference(&on) {
+                if self.is_damaged(*node, *id) {
+                    deleted += 1;
+                } else {
+                    missing.push(format!("{id} is missing on {node}"));
+                    short.insert(*id);
+                }
             }
             if place.must.len() < place.copies {
                 short.insert(*id);
@@ -215,6 +221,7 @@ impl Stage {
         Ok(Placement {
             wrong,
             missing,
+            deleted,
             // Count misplaced chunks too. If another node got the copy of a slow node, the chunk
             // has enough copies, so the metadata lists it as misplaced and not as degraded.
             known: short.len() as u64 <= status.degraded + status.misplaced,
@@ -238,11 +245,15 @@ impl Stage {
 
     async fn compare_disks(&mut self) -> Result<String, DemoError> {
         let mut files = 0;
+        let mut damaged = 0;
         for node in self.nodes() {
             for id in self.cluster.chunks(node)? {
-                files += 1;
                 let bytes = self.cluster.read_chunk(node, id)?;
-                if ChunkId::of(&bytes) != id && !self.is_damaged(node, id) {
+                if ChunkId::of(&bytes) == id {
+                    files += 1;
+                } else if self.is_damaged(node, id) {
+                    damaged += 1;
+                } else {
                     return Err(DemoError::deviation(format!(
                         "{node}: the file of chunk {id} does not match its SHA-256"
                     )));
@@ -259,8 +270,13 @@ impl Stage {
         let live = self.recorded()?.len();
         let records = self.cluster.admin()?.fetch(&META_INFO).await?.info.chunks as usize;
         if (live..=live + self.leftovers.len()).contains(&records) {
+            let exceptions = if damaged > 0 {
+                format!("; the script has damaged {damaged} more")
+            } else {
+                String::new()
+            };
             Ok(format!(
-                "{files} files match their SHA-256 names, none is unfinished; \
+                "{files} files match their SHA-256 names, none is unfinished{exceptions}; \
                      the metadata has {records} chunks"
             ))
         } else {
@@ -296,8 +312,8 @@ impl Stage {
         ))
     }
 
-    /// Waits until the store says that all data is safe. Then stops the store, and compares a
-    /// backup of the metadata with all chunk files.
+    /// Waits until the store says that all data is safe. Then compares a backup of the metadata
+    /// with all chunk files.
     async fn fsck(&mut self) -> Result<String, DemoError> {
         let deadline = Instant::now() + CONDITION_TIMEOUT;
         loop {
@@ -320,11 +336,7 @@ impl Stage {
             return Err(DemoError::deviation(ran.stderr));
         }
 
-        for (who, condition) in self.cluster.processes() {
-            if condition != Condition::Dead {
-                self.cluster.signal(who, Signal::Kill).await?;
-            }
-        }
+        self.cluster.freeze_files().await?;
         let nodes = self.registry.iter().map(|node| node.who.to_string());
         let nodes: Vec<_> = nodes.collect();
         let mut arguments = vec!["fsck", "--meta", BACKUP, "--node"];

@@ -39,6 +39,9 @@ pub struct Done {
     pub line: usize,
     /// Its text in the script.
     pub text: String,
+    /// The same text with the values of its variables. The `$i` of a loop stays.
+    #[serde(skip)]
+    pub resolved: String,
     /// An equivalent shell command.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shell: Option<String>,

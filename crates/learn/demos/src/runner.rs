@@ -12,6 +12,7 @@ use crate::cluster::Cluster;
 use crate::report::{Audience, DemoReport, Done};
 use crate::script::{Line, Script, Step};
 use crate::stage::Stage;
+use crate::words::replaced;
 
 /// Runs `script` on `cluster` until the first unexpected response. If `sabotage` is set, also
 /// executes the `plant` lines, which inject a fault that must make the demo fail.
@@ -102,6 +103,11 @@ async fn execute(stage: &mut Stage, line: &Line) -> Done {
         line_words.with(&stage.variables)
     };
 
+    let mut variables = stage.variables.clone();
+    variables.insert("i".into(), "$i".into());
+    // If a variable has no value, the response of the line says so.
+    let resolved = replaced(&line.text, &variables).unwrap_or_else(|_| line.text.clone());
+
     let mut found = None;
     let mut shell = None;
     match words {
@@ -124,6 +130,7 @@ async fn execute(stage: &mut Stage, line: &Line) -> Done {
     Done {
         line: line.number,
         text: line.text.clone(),
+        resolved,
         shell,
         expected: line.response.clone(),
         found,

@@ -139,7 +139,8 @@ fn unquoted(word: &str) -> String {
     word.replace('"', "")
 }
 
-fn replaced(text: &str, variables: &Variables) -> Result<String, String> {
+/// Returns `text` with all variables replaced.
+pub(crate) fn replaced(text: &str, variables: &Variables) -> Result<String, String> {
     let mut out = String::new();
     let mut rest = text;
     while let Some(at) = rest.find('$') {

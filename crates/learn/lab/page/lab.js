@@ -22,10 +22,11 @@ const bugs = [
 ];
 
 const isCalm = matchMedia('(prefers-reduced-motion: reduce)').matches;
-const player = { x: 0, isPlaying: false, speed: 0.5, stops: true, fault: 'kill', victim: '', problem: '' };
+const player = { x: 0, isPlaying: false, speed: 0.5, stops: true, isLoading: false, problem: '', copied: '' };
 let stories = [];
 let recording;
 let drawn;
+let loading = new AbortController();
 
 // A website has a file for each story, and cannot run others.
 const isRecorded = () => stories.some(story => story.file);
@@ -44,22 +45,32 @@ function source(address) {
   return story?.file ?? `recording?${address}`;
 }
 
+async function fetchRecording(address, signal) {
+  const answer = await fetch(source(address), { signal }).catch(() => {
+    throw new Error('The lab does not respond. If it has stopped, run “kvfs lab” again.');
+  });
+  if (!answer.ok) throw new Error(await answer.text());
+  return answer.json();
+}
+
 /** Loads the story of the address, and shows its moment. Steps can share a moment; `place` tells them apart. */
 async function load() {
   const address = query();
   if (!address.has('story')) address.set('story', FIRST);
-  player.problem = 'The story runs…';
-  if (recording) draw();
+  loading.abort();
+  loading = new AbortController();
+  const { signal } = loading;
+  Object.assign(player, { isLoading: true, isPlaying: false, problem: '' });
+  draw();
 
-  const answer = await fetch(source(address));
-  if (!answer.ok) {
-    player.problem = await answer.text();
-    return draw();
-  }
-  recording = prepare(await answer.json());
+  const { found, problem = '' } = await fetchRecording(address, signal)
+    .then(json => ({ found: json }), error => ({ problem: error.message }));
+  // The reader has asked for another story meanwhile.
+  if (signal.aborted) return;
+  Object.assign(player, { isLoading: false, problem });
+  if (!found) return draw();
+  recording = prepare(found);
   drawn = undefined; // The pictures are for the machines of the old story.
-  player.problem = '';
-  player.victim ||= recording.nodes[0];
   const x = address.has('place') ? Number(address.get('place')) : placeOf(recording, Number(address.get('t') ?? 0));
   player.x = Math.max(0, Math.min(recording.length, x || 0));
   document.title = `${title(recording.header)}, kvfs lab`;
@@ -169,7 +180,8 @@ function page() {
   return html`
     <a class="skip" href="#story">Skip to the story</a>
     ${frame ? nothing : bar()}
-    <main>
+    ${progress()}
+    <main aria-busy=${player.isLoading}>
       ${telling(now)}
       <div class="pictures">
         <section aria-label="Cluster">
@@ -183,6 +195,11 @@ function page() {
     </main>`;
 }
 
+/** Says that a story is loading, or why it could not be loaded. */
+const progress = () => html`<p class=${player.problem ? 'progress risk' : 'progress'} role="status">${player.problem
+  ? html`${player.problem} <button class="link" @click=${load}>Try again</button>`
+  : player.isLoading ? 'The story is loading…' : nothing}</p>`;
+
 function bar() {
   const names = stories.filter(story => !story.plant && !story.is_elsewhere).map(story => story.name);
   return html`<header class="bar">
@@ -190,14 +207,23 @@ function bar() {
       <label class="choose"><span class="hidden">Story</span>
         <select @change=${picked => change('story', picked.target.value, {})}>${grouped(names).map(({ part, titles }) =>
           html`<optgroup label=${part}>${choice(titles, recording.header.name)}</optgroup>`)}</select></label>
-      <button class="end" @click=${copyLink}>Copy link to this moment</button>
+      <button class="end" @click=${copyLink}>${player.copied || 'Copy link to this moment'}</button>
     </header>`;
 }
 
-function copyLink(click) {
+async function copyLink() {
   remember();
-  navigator.clipboard?.writeText(location.href);
-  click.target.textContent = 'Link copied';
+  try {
+    await navigator.clipboard.writeText(location.href);
+    player.copied = 'Link copied';
+  } catch {
+    player.copied = 'Copy it from the address bar';
+  }
+  draw();
+  setTimeout(() => {
+    player.copied = '';
+    draw();
+  }, 2000);
 }
 
 /** The text of the story, and the lines of the script with their results. */
@@ -214,7 +240,7 @@ function telling(now) {
       <p class="soft small">Step ${now + 1} of ${steps.length}</p>
       <h2>${heading}</h2>
       <p>${text.replaceAll(' = ', '\u00a0=\u00a0')}</p>
-      <ol class="lines">${around(lines.filter(line => !line.passed || !line.text.startsWith('let '))).map(result)}</ol>
+      <ol class="lines">${around(lines.filter(line => !line.passed || !/^(let|allow-errors) /.test(line.text))).map(result)}</ol>
       ${isOver && lines.some(line => !line.passed) ? html`<p class="risk small">The story ends here, because the last result is not the one that the script expects.
         ${query().has('then') ? 'Undo your change to see the other steps.' : ''}</p>` : nothing}
     </div>
@@ -359,14 +385,17 @@ function plant(name) {
 function changes(clock) {
   const added = query().getAll('then');
   const machines = [...recording.nodes, ...recording.coordinators, ...recording.gateways];
-  const add = () => change('then', [...added, `${Math.round(clock)}us:${player.fault}:${player.victim}`]);
+  function add(submit) {
+    submit.preventDefault();
+    const { fault, machine } = submit.target.elements;
+    change('then', [...added, `${Math.round(clock)}us:${fault.value}:${machine.value}`]);
+  }
   return html`<section aria-labelledby="change"><h2 id="change">Change what happens next</h2>
-    <p class="change"><select aria-label="Fault" @change=${picked => { player.fault = picked.target.value; }}>${choice(faults, player.fault)}</select>
-      <select aria-label="Machine" @change=${picked => { player.victim = picked.target.value; }}>${choice(machines.map(name => [name, name]), player.victim)}</select>
-      <button @click=${add}>Do it now</button></p>
+    <form class="change" @submit=${add}><select name="fault" aria-label="Fault">${choice(faults)}</select>
+      <select name="machine" aria-label="Machine">${choice(machines.map(name => [name, name]))}</select>
+      <button ?disabled=${player.isLoading || player.problem}>Do it now</button></form>
     ${added.length ? html`<p class="small soft">Play on to see what follows.</p>` : nothing}
-    <ul class="added small">${added.map((fault, nth) => html`<li>${described(fault)} <button class="link" @click=${() => change('then', added.toSpliced(nth, 1), { t: parseInt(fault, 10) })}>Undo</button></li>`)}</ul>
-    <p class="small risk" role="status">${player.problem}</p></section>`;
+    <ul class="added small">${added.map((fault, nth) => html`<li>${described(fault)} <button class="link" @click=${() => change('then', added.toSpliced(nth, 1), { t: parseInt(fault, 10) })}>Undo</button></li>`)}</ul></section>`;
 }
 
 /** The demos that need a terminal, because they measure memory, run commands, or read files. */
@@ -380,7 +409,7 @@ function described(fault) {
 }
 
 function draw() {
-  render(recording ? page() : html`<p class="problem">${player.problem}</p>`, document.body);
+  render(recording ? page() : progress(), document.body);
   if (frame) frame.style.height = `${document.body.offsetHeight + 2}px`;
 }
 

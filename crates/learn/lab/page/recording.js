@@ -13,7 +13,7 @@ const [BEFORE_STEP, AFTER_STEP, QUIET] = [0.15, 0.3, 0.1];
  * and the gap between two moments is as long as the logarithm of the time between them.
  */
 export function prepare(recording) {
-  const { events } = recording;
+  const events = withEffectsAfterLines(recording.events);
   const points = place(events);
   const length = points.at(-1)?.x ?? 0;
   const has = name => events.some(event => event.kind === 'process' && event.who === name);
@@ -23,7 +23,7 @@ export function prepare(recording) {
     events,
     length,
     points,
-    steps: steps(recording, length),
+    steps: steps(recording.header, events, length),
     moments: [...new Set(events.map(event => event.x))],
     gateways: machines.filter(name => name.startsWith('gateway')),
     coordinators: machines.filter(name => name.startsWith('coord')),
@@ -32,6 +32,23 @@ export function prepare(recording) {
     writes: writes(events),
     rows: Math.max(8, Math.min(ROWS, new Set(events.filter(event => event.kind === 'copy').map(event => event.chunk)).size)),
   };
+}
+
+/**
+ * Moves the effects of lines such as `kill` and `corrupt` right behind those lines. A recording lists all lines of a
+ * moment before its other events, so the effect of a step's last line would appear in the next step.
+ */
+function withEffectsAfterLines(events) {
+  const lines = Map.groupBy(events.filter(event => event.kind === 'line'), line => line.t);
+  const byCause = Map.groupBy(events, event => lines.get(event.t)?.findLast(line => isEffect(event, line)) ?? event);
+  return [...byCause.values()].flat();
+}
+
+function isEffect({ kind, who, up, node, chunk }, line) {
+  const [verb, machine, file = 'all'] = line.text.replace(/^plant /, '').split(' ');
+  if (kind === 'process') return machine === who && verb === (up ? 'start' : 'kill');
+  return kind === 'copy' && ['corrupt', 'lose', 'wipe'].includes(verb) && [node, 'all'].includes(machine)
+    && (file === 'all' || file.startsWith(chunk));
 }
 
 /**
@@ -70,7 +87,7 @@ function place(events) {
 }
 
 /** Returns the steps of the story. Each has the lines of the script that follow its text, and the place of its end. */
-function steps({ header, events }, length) {
+function steps(header, events, length) {
   const steps = [];
   for (const event of events) {
     if (event.kind === 'step') steps.push({ ...event, lines: [] });
@@ -80,20 +97,7 @@ function steps({ header, events }, length) {
     }
   }
   steps.forEach((step, nth) => { step.end = nth + 1 < steps.length ? steps[nth + 1].x - BEFORE_STEP : length; });
-  nameMachines(steps, events);
   return steps;
-}
-
-/** Replaces names such as `$first` in commands by the machine that was killed or started. */
-function nameMachines(steps, events) {
-  const changes = events.filter(event => event.kind === 'process');
-  for (const line of steps.flatMap(step => step.lines)) {
-    const [, verb, name] = /^(kill|start) (\$\w+)$/.exec(line.text) ?? [];
-    const change = verb && changes.find(({ t, up }) => t === line.t && up === (verb === 'start'));
-    if (!change) continue;
-    changes.splice(changes.indexOf(change), 1);
-    line.text = line.text.replace(name, change.who);
-  }
 }
 
 /**
@@ -160,7 +164,8 @@ export function placeOf({ points }, time) {
 export function stateAt(recording, x) {
   const state = {
     copies: new Map(), touched: new Map(), up: new Map(), health: new Map(), domains: new Map(),
-    logs: new Map(), entries: new Map(), stored: new Map(), names: new Map(), flying: [], broken: new Map(), last: undefined,
+    logs: new Map(), entries: new Map(), stored: new Map(), names: new Map(), objects: new Map(),
+    flying: [], broken: new Map(), last: undefined,
   };
   let nth = 0;
   for (const event of recording.events) {
@@ -190,6 +195,7 @@ function apply(state, event, x, nth) {
       state.entries.set(event.index, event.what);
       break;
     case 'object':
+      state.objects.set(event.name, event.units);
       for (const unit of event.units) {
         for (const { chunk } of unit.files) {
           state.stored.set(chunk, unit);
@@ -200,6 +206,7 @@ function apply(state, event, x, nth) {
       }
       break;
     case 'deleted':
+      state.objects.delete(event.name);
       // The last name stays until the chunk is removed.
       for (const names of state.names.values()) if (names.size > 1) names.delete(event.name);
       break;
@@ -219,6 +226,10 @@ export function rowsOf(state) {
   const chosen = new Set(all.slice(0, ROWS));
   return { rows: [...state.touched.keys()].filter(chunk => chosen.has(chunk)), others: Math.max(0, all.length - ROWS) };
 }
+
+/** Returns the chunks of the objects that exist, without those of deleted and overwritten ones. */
+export const neededChunks = state =>
+  new Set([...state.objects.values()].flat().flatMap(unit => unit.files).map(file => file.chunk));
 
 /** Returns how many nodes have a chunk on disk and can be reached. */
 export function readable(recording, state, chunk) {

@@ -1,7 +1,7 @@
 // Draws the cluster at one moment: who talks to whom, and which copy is where.
 import { nothing, svg } from './view.js';
 import { square } from './glyphs.js';
-import { readable, rowsOf } from './recording.js';
+import { neededChunks, readable, rowsOf } from './recording.js';
 import { messageInWords } from './words.js';
 
 const ROW = 18;
@@ -33,12 +33,13 @@ export function layout(recording, width) {
 /** Returns the picture of the cluster in `state` at place `x`. */
 export function stage(recording, state, x, at) {
   const { rows, others } = rowsOf(state);
-  return svg`<svg class="stage" width=${at.width} height=${at.height} role="img" aria-label=${summary(recording, state)}>
+  const needed = neededChunks(state);
+  return svg`<svg class="stage" width=${at.width} height=${at.height} role="img" aria-label=${summary(recording, state, needed)}>
     ${box(at, 'client', 'a program')}
     ${recording.gateways.map(name => box(at, name, 'takes requests', state.up.get(name)?.up === false))}
     ${recording.coordinators.map(name => coordinator(at, state, name, recording.coordinators.length === 1))}
     ${recording.nodes.map(name => node(at, state, name))}
-    ${rows.map((chunk, row) => line(recording, state, at, rows, row, x))}
+    ${rows.map((chunk, row) => line(recording, { ...state, needed }, at, rows, row, x))}
     ${others ? svg`<text class="fine" x=${at.left + 6} y=${at.top + rows.length * ROW + 12}>and ${others} other chunks</text>` : nothing}
     ${state.flying.slice(-24).map(message => flight(recording, at, rows, message, x))}
   </svg>`;
@@ -88,7 +89,8 @@ function line(recording, state, at, rows, row, x) {
   const isFirst = name && (row === 0 || nameOf(recording, state, rows[row - 1]) !== name);
   const copies = readable(recording, state, chunk);
   const unit = state.stored.get(chunk);
-  const isShort = unit && copies < (unit.files.length === 1 ? 2 : 1);
+  const isDeleted = unit && !state.needed.has(chunk);
+  const isShort = unit && !isDeleted && copies < (unit.files.length === 1 ? 2 : 1);
   const isLeft = !unit && recording.writes.some(write => write.failed && write.end <= x && write.chunks.has(chunk));
   const confirmed = unit?.files.find(file => file.chunk === chunk).nodes ?? [];
   const signs = recording.nodes.map(node => {
@@ -97,10 +99,11 @@ function line(recording, state, at, rows, row, x) {
     return state.up.get(node)?.up ? (isLeft ? 'left' : 'held') : 'away';
   });
   const away = signs.filter(sign => sign === 'away').length;
+  const unused = isLeft ? 'not stored' : isDeleted && 'deleted';
   return svg`${isFirst && !at.narrow ? svg`<text class="object" x="0" y=${y + 4}>${name.slice(0, 15)}</text>` : nothing}
     <text class="fine" x=${at.left - 8} y=${y + 4} text-anchor="end">${at.narrow ? chunk.slice(0, 2) : chunk.slice(0, 4)}</text>
     ${recording.nodes.map((node, nth) => square(signs[nth], at.places.get(node).middle - 6.5, y - 6.5, 13))}
-    <text class=${isShort ? 'count risk' : 'count'} x=${at.width - at.right + 8} y=${y + 4}>${isLeft && !at.narrow ? 'not stored' : label(at, copies, away, unit)}</text>`;
+    <text class=${isShort ? 'count risk' : 'count'} x=${at.width - at.right + 8} y=${y + 4}>${unused && !at.narrow ? unused : label(at, copies, away, unit)}</text>`;
 }
 
 /** Returns the names of the objects that have a chunk, or of the upload that has sent it. */
@@ -113,7 +116,7 @@ function nameOf(recording, state, chunk) {
 function label({ narrow }, copies, away, unit) {
   if (narrow) return String(copies);
   if (!unit) return '';
-  if (unit.files.length > 1) return copies ? 'shard' : 'lost shard';
+  if (unit.files.length > 1) return copies ? 'shard' : away ? 'shard, off' : 'lost shard';
   const all = copies + away;
   return `${all} ${all === 1 ? 'copy' : 'copies'}${away ? `, ${away} off` : ''}`;
 }
@@ -150,9 +153,9 @@ function end(at, rows, name, other, { chunk }) {
 }
 
 /** Says what the picture shows. */
-function summary(recording, state) {
+function summary(recording, state, needed) {
   const off = [...state.up.values()].filter(process => !process.up).map(process => `${process.who} is off.`);
-  const short = [...state.stored].filter(([chunk, unit]) => unit.files.length === 1 && readable(recording, state, chunk) < 2);
+  const short = [...needed].filter(chunk => state.stored.get(chunk).files.length === 1 && readable(recording, state, chunk) < 2);
   const leader = [...state.logs.values()].find(log => log.leads && state.up.get(log.who)?.up);
   const copies = short.length ? `${short.length} chunks have fewer than two copies.` : 'Every stored chunk has at least two copies.';
   return [leader ? `${leader.who} leads.` : 'No coordinator leads.', ...off, copies].join(' ');

@@ -230,6 +230,11 @@ impl demos::Cluster for Simulated {
         Ok(())
     }
 
+    /// Leaves all processes running. They share one thread with the command, so no file can change.
+    async fn freeze_files(&mut self) -> Result<(), DemoError> {
+        Ok(())
+    }
+
     fn link(&mut self, who: demos::ProcessId, link: Link) -> Result<(), DemoError> {
         let cluster = self.cluster()?;
         for own in self.machines(who) {

@@ -251,7 +251,7 @@ fn hear(recorder: &Recorder, heard: Heard<'_>) {
             text: prose.into(),
         },
         Heard::Done(done) => What::Line {
-            text: done.text.clone(),
+            text: done.resolved.clone(),
             response: response(done),
             passed: done.passed(),
         },

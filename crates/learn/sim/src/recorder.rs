@@ -302,7 +302,10 @@ impl Recorder {
                 }
             }
             for chunk in chunks {
-                recording.copy(node, *chunk, CopyState::Held);
+                // A restart does not repair a file.
+                if recording.copies.get(&(node, *chunk)) != Some(&CopyState::Damaged) {
+                    recording.copy(node, *chunk, CopyState::Held);
+                }
             }
         });
     }

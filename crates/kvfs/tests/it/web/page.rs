@@ -73,7 +73,7 @@ async fn bugs_end_with_their_story(browser: &Browser, url: &str) -> Result<()> {
         ("sabotage", "any-m-shards-may-be-lost"),
     ] {
         browser.value(&choose(BUGS, bug)).await?;
-        let is_loaded = "document.querySelector('aside [role=status]').textContent === ''";
+        let is_loaded = "document.querySelector('.progress').textContent === ''";
         browser.until(is_loaded).await?;
         browser.value(&choose(STORIES, story)).await?;
         browser.until(is_loaded).await?;

@@ -2,6 +2,7 @@
 //! invariants that injected bugs break.
 
 mod demos;
+mod endings;
 mod recorder;
 mod recordings;
 mod rules;

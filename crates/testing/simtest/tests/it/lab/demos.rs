@@ -4,6 +4,8 @@
 use lab::Story;
 use lab::story::NOT_HERE;
 
+use super::endings::assert_picture_matches_text;
+
 macro_rules! tests {
     ($($name:ident)*) => {
         $(
@@ -20,12 +22,15 @@ harness::with_all_demos!(tests);
 fn check(name: &str) {
     let play = |sabotage: &str| {
         let pairs = [("story", name), ("sabotage", sabotage)].map(|(a, b)| (a.into(), b.into()));
-        Story::parse(&pairs).unwrap().run().report.unwrap()
+        Story::parse(&pairs).unwrap().run()
     };
-    let report = play("0");
+    let recording = play("0");
+    let report = recording.report.as_ref().unwrap();
     assert_eq!(report.passed, !NOT_HERE.contains(&name), "{report:#?}");
     if report.passed {
-        let report = play("1");
+        assert_picture_matches_text(&recording);
+
+        let report = play("1").report.unwrap();
         assert!(report.failed_line.is_some(), "the sabotage is not noticed");
         assert_eq!(report.failed_line, report.break_line, "{report:#?}");
     }

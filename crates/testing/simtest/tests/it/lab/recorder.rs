@@ -45,3 +45,12 @@ async fn unfinished_copies_end_with_their_process() {
     recorder.ended(NODE, "no power");
     assert_eq!(states(&recorder), [CopyState::Writing, CopyState::Gone]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn damaged_copy_stays_damaged_after_a_restart() {
+    let recorder = Recorder::started();
+    let chunk = ChunkId::of(b"bytes");
+    recorder.copy(NODE, chunk, CopyState::Damaged);
+    recorder.found(NODE, &[chunk].into());
+    assert_eq!(states(&recorder), [CopyState::Damaged]);
+}

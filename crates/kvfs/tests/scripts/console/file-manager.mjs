@@ -278,6 +278,18 @@ async function uploads({ tab, store, step }) {
 }
 
 async function lists({ tab, store, step }) {
+  await step('the list marks a public folder, and makes a selected one private', async () => {
+    await store.bucket('www', { 'private/a': '', 'pub/a': '' });
+    await store.shell('kvfs bucket access www --read public --folder pub/');
+    await tab.open('/buckets/www/');
+    await tab.shows('.objects tbody', /^private\/ Measure pub\/ public Measure$/);
+    await tab.press('Select pub/');
+    await tab.inspect('public-folder');
+    await tab.dialog('Make private');
+    await tab.shows('.objects tbody', /^private\/ Measure pub\/ Measure$/);
+    assert.equal((await store.send('GET', '/www/pub/a', { session: null })).status, 403);
+  });
+
   await step('a deleted folder is marked, and versions sort by their milliseconds, also on a phone', async () => {
     await store.bucket('listed', { 'gone/a': '', 'live/a': '', 'live/b': '' }, { hasVersions: true });
     await store.write('listed', { 'gone/a': null, 'live/a': null });

@@ -2,15 +2,16 @@
 import { html, nothing } from './view.js';
 import { changeHistory, failure, get, send } from './api.js';
 import { addressOf, badges } from './bucket/place.js';
-import { setVersioning } from './bucket/settings.js';
+import { setVersioning } from './bucket/versioning.js';
 import { caller, may } from './caller.js';
+import { orUndo } from './controls.js';
 import { ask, field } from './dialog.js';
 import { ifAllowed } from './iam.js';
 import { command } from './names.js';
 import { text } from './requests.js';
 import { ordering, virtualTable } from './table.js';
 import { count, moment, number, size } from './text.js';
-import { alert, inputOf, select, when } from './widgets.js';
+import { inputOf, named, select, when } from './widgets.js';
 
 /** @typedef {import('./controls.js').Fields} Fields */
 /** @typedef {{ used?: number, limit?: number }} Amount */
@@ -30,6 +31,9 @@ const ORDERS = {
 /** @param {import('./console.js').Visit} visit */
 export async function open({ draw }) {
   const buckets = await load();
+  // Whoever may write to a bucket may also create it, which is of no use once it exists.
+  const existing = new Set(buckets.map(it => it.name));
+  const creatable = caller().creatable_buckets.filter(pattern => !existing.has(pattern));
   let filter = '';
   const order = ordering(() => {
     buckets.sort((a, b) => order.sign * ORDERS[order.by](a, b));
@@ -55,8 +59,11 @@ export async function open({ draw }) {
   }
 
   function view() {
-    const mayCreate = caller().may_create_buckets;
-    const create = when(mayCreate, () => html`<button class="main" @click=${createBucket}>Create a bucket</button>`);
+    const mayCreate = creatable.length > 0;
+    const create = when(
+      mayCreate,
+      () => html`<button class="main" @click=${() => askToCreate(creatable)}>Create a bucket</button>`,
+    );
     if (buckets.length === 0) {
       return html`<div class="blank"><h1>There are no buckets ${mayCreate ? 'yet' : 'that you may use'}</h1>
         <p>${mayCreate ? 'A bucket holds files, and has its own permissions and settings.' : 'Ask an administrator for permissions.'}</p>
@@ -72,17 +79,25 @@ export async function open({ draw }) {
   return { view };
 }
 
-export function createBucket() {
-  /** @type {Record<string, string>} */
-  const choices = may('operate') ? { history: 'Keep a history of 7 days' } : {};
+export const createBucket = () => askToCreate(caller().creatable_buckets);
+
+/** @param {string[]} patterns The names that the caller may use, such as `logs` or `team-*`. */
+function askToCreate(patterns) {
+  const choices = {
+    ...(may('operate') && { history: 'Keep a history of 7 days' }),
+    ...(caller().may_enable_versioning && { versions: 'Keep old versions' }),
+  };
+  const isLimited = patterns.length > 0 && !patterns.includes('*');
   ask({
     title: 'Create a bucket',
-    body: html`${field('name', 'Name', { example: 'photos' })}
-      ${select('undo', 'So that deletes and overwrites can be undone', {
-        ...choices,
-        versions: 'Keep old versions',
-        none: 'Use the default of the store',
-      })}`,
+    body: html`${field('name', 'Name', { example: isLimited ? patterns[0] : 'photos' })}
+      ${when(isLimited, () => html`<p class="soft small">You may use these names: ${named(patterns.join(', '))}</p>`)}
+      ${when(Object.keys(choices).length, () =>
+        select('undo', 'So that deletes and overwrites can be undone', {
+          ...choices,
+          none: 'Use the default of the store',
+        }),
+      )}`,
     action: 'Create',
     command: (/** @type {Fields} */ { name, undo }) => [
       command('kvfs bucket create', name || 'NAME'),
@@ -93,15 +108,22 @@ export function createBucket() {
       const name = fields.name.trim();
       if (!/^\w[\w.-]{2,62}$/.test(name))
         throw new Error('A name has 3 to 63 lowercase letters, digits, dots and hyphens.');
-      // S3 reports success for a bucket that the caller has already. Its history must not be shortened.
-      if (await send('HEAD', name, '').catch(() => false)) throw new Error(`The bucket ${name} already exists.`);
+      // S3 reports success for a bucket that the caller has already. That bucket must not be changed or removed.
+      const exists = await send('HEAD', name, '').catch(error => {
+        const { status = 0 } = failure(error);
+        if (![400, 403, 404].includes(status)) throw error;
+        return status === 403;
+      });
+      if (exists) throw new Error(`The bucket ${name} already exists.`);
       await send('PUT', name, '', { headers: { 'x-amz-kvfs-owns-objects': 'true' } });
-      try {
-        if (fields.undo === 'history') await changeHistory(name, { action: 'keep', seconds: 7 * 86400 });
-        if (fields.undo === 'versions') await setVersioning(name, true);
-      } catch (error) {
-        ask({ title: `${name} was created without this setting`, body: alert(failure(error).message) });
-      }
+      await orUndo(
+        async () => {
+          if (fields.undo === 'history') await changeHistory(name, { action: 'keep', seconds: 7 * 86400 });
+          if (fields.undo === 'versions') await setVersioning(name, true);
+        },
+        () => send('DELETE', name, ''),
+        `The bucket ${name} was created without this setting.`,
+      );
       location.assign(addressOf(name));
     },
   });
@@ -115,6 +137,7 @@ async function load() {
     page = await get('buckets', { after: page.next });
     briefs.push(...page.buckets);
   }
+  if (briefs.length === 0) return [];
 
   const listed = await ifAllowed(send('GET', '', '', { headers: { 'x-amz-kvfs-usage': 'true' } }));
   const usage = new Map([...(listed?.responseXML?.querySelectorAll('Bucket') ?? [])].map(it => [text(it, 'Name'), it]));

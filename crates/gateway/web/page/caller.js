@@ -1,6 +1,5 @@
 // Who has signed in, and what the server allows them.
 import { failure, get } from './api.js';
-import { call, ifAllowed, keysOf } from './iam.js';
 import * as provider from './provider.js';
 import { isAdmin, session, subject } from './requests.js';
 
@@ -23,6 +22,9 @@ const UNKNOWN = {
   account: '',
   admin: 'none',
   may_create_buckets: false,
+  creatable_buckets: [],
+  may_enable_versioning: false,
+  iam_listings: [],
   region: 'us-east-1',
   urls: [],
   lists: [],
@@ -46,6 +48,9 @@ export const endpoint = () => caller().public_url ?? location.origin;
 /** Returns whether the page "Access" has anything for the caller. */
 export const managesAccess = () => caller().lists.length > 0 || caller().self !== undefined || may('operate');
 
+/** @param {import('./iam.js').Holder} holder Returns whether this is the user who has signed in. */
+export const isSelf = ({ kind, name }) => kind === 'User' && caller().self?.toLowerCase() === name.toLowerCase();
+
 /** Returns whether the session is from single sign-on. */
 export const isTemporary = () => subject()?.startsWith('role.') ?? false;
 
@@ -57,22 +62,15 @@ export async function load() {
   const asked = session();
   if (known?.session === asked) return;
   try {
-    const [info] = await Promise.all([get('caller'), isSecureContext || provider.load()]);
+    const [response] = await Promise.all([get('caller'), isSecureContext || provider.load()]);
+    const info = { ...UNKNOWN, ...response };
     if (isTemporary()) info.name = info.name.replace(/^(.+)\/(.+)$/, '$2 as $1');
-    known = { session: asked, caller: { ...info, ...(info.admin === 'root' ? { lists: KINDS } : await probe(info)) } };
+    /** @param {string} what */
+    const mayList = what => info.iam_listings.includes(`iam:List${what}s`);
+    const lists = info.admin === 'root' ? KINDS : KINDS.filter(mayList);
+    known = { session: asked, caller: { ...info, lists, self: mayList('AccessKey') ? info.name : undefined } };
   } catch (error) {
     // The administrator needs the overview most when the store is broken.
     if (!isAdmin() || failure(error).status === 401) throw error;
   }
-}
-
-/**
- * Finds out which lists of IAM the caller's policies allow.
- * @param {Admin.CallerInfo} info
- */
-async function probe({ name }) {
-  const lists = await Promise.all(KINDS.map(kind => ifAllowed(call(`List${kind}s`, { MaxItems: '1' }))));
-  // This fails for an account, which is no user.
-  const keys = !isTemporary() && (await keysOf(name).catch(() => undefined));
-  return { lists: KINDS.filter((_, nth) => lists[nth]), self: keys ? name : undefined };
 }

@@ -214,6 +214,7 @@ async function load() {
 }
 
 async function navigate() {
+  dialog.closeIfLeft();
   const { route, parts, tab } = address();
   const moving = route === shown.route && shown.page?.move?.({ parts, tab, signal: stop.signal, draw: drawPage });
   if (!moving) return load();

@@ -2,7 +2,8 @@
 import { html, nothing } from './view.js';
 import { ask } from './dialog.js';
 import { attempt, state } from './state.js';
-import { lookOf } from './widgets.js';
+import { count } from './text.js';
+import { lookOf, whole } from './widgets.js';
 
 /** @typedef {import('./iam.js').Holder} Holder */
 /** @typedef {Record<string, string>} Fields The values of a form. */
@@ -25,15 +26,48 @@ export const address = (kind, name) => `#/access/${kind.toLowerCase()}s${name ? 
 export const linkTo = ({ kind, name }) => html`<a class="strong" href=${address(kind, name)}>${name}</a>`;
 
 /**
- * Opens a dialog for a change. Afterwards, the page is loaded again, also if only a part of the change was made.
- * @param {{ title: string, body: unknown, action: string, isDanger?: boolean, run: (fields: Fields) => Promise<unknown>,
- *   command: Lines | ((fields: Fields) => Lines) }} dialog
+ * Opens a dialog for a change. Afterwards, the page is loaded again, also if the change has failed. With `isEdit`, the
+ * fields show a stored setting, so nothing is sent unless the reader changes one of them.
+ * @param {{ title: string, body: unknown, action: string, isDanger?: boolean, isEdit?: boolean,
+ *   run: (fields: Fields, changed: Set<string>) => Promise<unknown>, command: Lines | ((fields: Fields) => Lines) }} dialog
  */
 export const askToChange = dialog =>
   ask({
     ...dialog,
-    run: (/** @type {Fields} */ fields) => dialog.run(fields).finally(state.begin),
+    run: async (/** @type {Fields} */ fields, /** @type {Set<string>} */ changed) => {
+      if (dialog.isEdit && changed.size === 0) return;
+      await dialog.run(fields, changed).finally(state.begin);
+    },
   });
+
+/**
+ * Runs a later step of a change. If it fails, `undo` takes back the earlier steps. If that fails too, the error also
+ * has the sentence `remains`, which says what is left.
+ * @template T
+ * @param {() => Promise<T>} step
+ * @param {() => Promise<unknown>} undo
+ * @param {string} remains
+ */
+export async function orUndo(step, undo, remains) {
+  try {
+    return await step();
+  } catch (error) {
+    await undo().catch(() => {
+      throw new Error(`${/** @type {Error} */ (error).message} ${remains}`);
+    });
+    throw error;
+  }
+}
+
+/** The longest time that a field for days accepts. It is the limit of object lock, 100 years. */
+const MAX_DAYS = 36_500;
+
+/** @param {string} text A number of days. Returns the time when they are over. Throws if the number is invalid. */
+export function afterDays(text) {
+  const days = whole(text);
+  if (days > MAX_DAYS) throw new Error(`Enter at most ${count(MAX_DAYS, 'day')}.`);
+  return new Date(Date.now() + days * 86400_000).toISOString();
+}
 
 /**
  * Makes a change without a dialog, and loads the page again.

@@ -6,11 +6,13 @@ import { alert, copyable } from './widgets.js';
 
 /** The open dialog: `title`, `body`, `action` with the text of its button, `command`, and `run`. */
 let open;
+/** The address at which it was opened, and the values that its fields had then. */
+let opened;
 const progress = { problem: undefined, isBusy: false };
 
 /**
  * Opens a dialog. If `run` succeeds, it is closed, unless `run` has opened the next one. Without `action`, there is
- * only a button to close it.
+ * only a button to close it. `run` gets the values of the fields, and the names of those that the reader has changed.
  */
 export function ask(dialog) {
   clear();
@@ -19,18 +21,21 @@ export function ask(dialog) {
   state.draw();
   const element = document.querySelector('dialog');
   if (!element) return;
+  opened = { hash: location.hash, fields: fieldsOf(element.querySelector('form')) };
   showCommand();
   if (!element.open) element.showModal();
   const first = element.querySelector('input, select, textarea');
   (first ?? element.querySelector('.buttons button:not(.danger)')).focus();
 }
 
+const fieldsOf = form => Object.fromEntries(new FormData(form));
+
 const MOST_LINES = 5;
 
 function showCommand() {
   const form = document.querySelector('dialog form');
   if (!open?.command || !form) return;
-  const fields = Object.fromEntries(new FormData(form));
+  const fields = fieldsOf(form);
   const lines = [typeof open.command === 'function' ? open.command(fields) : open.command].flat().filter(Boolean);
   const all = lines.join('\n');
   if (lines.length > MOST_LINES) lines.splice(MOST_LINES, Infinity, `# and ${lines.length - MOST_LINES} more, which the button also copies`);
@@ -47,13 +52,21 @@ export function close() {
   document.querySelector('dialog')?.close();
 }
 
+/** Closes a dialog that belongs to another address than the current one. */
+export function closeIfLeft() {
+  if (opened?.hash !== location.hash) close();
+}
+
 async function run(event) {
   event.preventDefault();
   if (progress.isBusy) return;
   const before = open;
-  const fields = Object.fromEntries(new FormData(event.target));
+  const fields = fieldsOf(event.target);
+  // A checkbox that is not checked has no value, so its name can be missing on either side.
+  const names = Object.keys({ ...opened.fields, ...fields });
+  const changed = new Set(names.filter(name => fields[name] !== opened.fields[name]));
   const isDone = await attempt(progress, async () => {
-    await open.run(fields);
+    await open.run(fields, changed);
     return true;
   });
   if (isDone && open === before) close();

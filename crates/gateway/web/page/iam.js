@@ -127,6 +127,18 @@ export function setInline(holder, PolicyName, PolicyDocument, KvfsOldDocument) {
 }
 
 /**
+ * Removes a user or group together with its keys, policies and members. If the caller may not remove all of that,
+ * nothing is removed.
+ * @param {Holder} holder
+ */
+export async function removeHolder(holder) {
+  let result;
+  do {
+    result = await call(`Delete${holder.kind}`, { ...named(holder), KvfsForce: 'true' });
+  } while (text(result, 'IsTruncated') === 'true');
+}
+
+/**
  * Returns the attached policies, each with `PolicyName` and `PolicyArn`.
  * @param {Holder} holder
  */

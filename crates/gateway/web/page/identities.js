@@ -1,19 +1,20 @@
 // The page "Access": the lists of users, groups and roles. The page of one of them is in holder.js, and the keys of
 // accounts are in keys.js.
 import { html, nothing } from './view.js';
+import { apply, planOf, warningsView } from './access-plan.js';
 import { get } from './api.js';
 import { caller, may } from './caller.js';
-import { address, linesOf, linkTo, progress, showMore, submitted } from './controls.js';
+import { address, linesOf, linkTo, orUndo, progress, showMore, submitted } from './controls.js';
 import { ask, field } from './dialog.js';
 import { accessFor, bucketPoliciesOf, readAccess, remarkOn } from './effective.js';
 import * as holders from './holder.js';
-import { all, attached, call, DISABLED, firstPage, inlineNames, named } from './iam.js';
+import { all, attached, call, DISABLED, firstPage, inlineNames, named, removeHolder } from './iam.js';
 import * as keys from './keys.js';
 import { command, flag, iamCommand, visible } from './names.js';
 import { PlaceFields } from './places.js';
 import { inlineCommand } from './policies.js';
 import { text } from './requests.js';
-import { BUCKETS, changeRights, placeOf, rightsOf } from './rights.js';
+import { BUCKETS, PERMISSIONS, rightsOf } from './rights.js';
 import { count, moment } from './text.js';
 import { createKey, whyNoKeys } from './user-keys.js';
 
@@ -114,7 +115,7 @@ async function describe(holder, everyone) {
   const permissions =
     visible(
       [
-        ...[...rights].map(([place, right]) => `${right}s ${place}${remarkOn(access, holder, place, right)}`),
+        ...[...rights].map(([place, { right }]) => `${right}s ${place}${remarkOn(access, holder, place, right)}`),
         ...bucketPoliciesOf(access, holder),
         ...[...names.filter(it => it !== BUCKETS || !rights.size), ...policies.map(it => text(it, 'PolicyName'))].map(
           it => `policy ${it}`,
@@ -179,12 +180,13 @@ export function add(kind) {
   const getsKey = kind === 'User' && !whyNoKeys();
   const keyNote = getsKey ? 'The user gets a key, which is shown once.' : `The user gets no key. ${whyNoKeys()}`;
   const places = new PlaceFields();
+  const seen = { warnings: [] };
   ask({
     title: `Add a ${noun}`,
     body: () => html`${field('name', 'Name', { example: kind === 'User' ? 'loki' : 'staff' })}
       ${places.several('write', 'May read and write these buckets or folders, one per line', 'logs\nhome/ann/')}
       ${places.several('read', 'May only read these', 'assets')}
-      ${kind === 'User' ? html`<p class="soft small">${keyNote}</p>` : nothing}`,
+      ${kind === 'User' ? html`<p class="soft small">${keyNote}</p>` : nothing}${warningsView(seen.warnings)}`,
     action: `Add the ${noun}`,
     command: (/** @type {Fields} */ { name, read, write }) =>
       kind === 'User'
@@ -198,7 +200,7 @@ export function add(kind) {
             iamCommand('CreateGroup', { GroupName: name || 'NAME' }),
             (read || write) && inlineCommand({ kind, name: name || 'NAME' }, BUCKETS),
           ],
-    run: (/** @type {Fields} */ fields) => create({ kind, name: fields.name.trim() }, fields, getsKey),
+    run: (/** @type {Fields} */ fields) => create({ kind, name: fields.name.trim() }, fields, getsKey, seen),
   });
 }
 
@@ -206,26 +208,26 @@ export function add(kind) {
  * @param {import('./iam.js').Holder} holder
  * @param {Fields} fields
  * @param {boolean} getsKey
+ * @param {{ warnings: string[] }} seen The warnings that the dialog shows.
  */
-async function create(holder, fields, getsKey) {
-  // Check the places first, so that a mistake leaves no half-made user.
-  const read = linesOf(fields.read).map(placeOf);
-  const write = linesOf(fields.write).map(placeOf);
+async function create(holder, fields, getsKey, seen) {
+  // Plan the permissions first, so that a mistake leaves no half-made user.
+  const places = ['read', 'write'].flatMap(right => linesOf(fields[right]).map(place => [place, right]));
+  const change = { ...holder, grant: Object.fromEntries(places) };
+  const planned = places.length ? await planOf(PERMISSIONS, change, null) : undefined;
+  const warnings = planned?.warnings ?? [];
+  if (warnings.some(it => !seen.warnings.includes(it))) {
+    seen.warnings = warnings;
+    throw new Error('Read the warning, and confirm again.');
+  }
   await call(`Create${holder.kind}`, named(holder));
 
-  try {
-    if (read.length + write.length > 0) {
-      await changeRights(holder, rights => {
-        for (const place of read) rights.set(place, 'read');
-        for (const place of write) rights.set(place, 'write');
-      });
-    }
-    if (getsKey) await createKey(holder.name);
-  } catch (error) {
-    ask({
-      title: `${holder.name} was added, but is not complete`,
-      body: html`<p class="risk" role="alert">${/** @type {Error} */ (error).message}</p>`,
-    });
-  }
+  const complete = async () => {
+    if (planned) await apply(PERMISSIONS, change, planned.fingerprint);
+    return getsKey ? createKey(holder.name) : undefined;
+  };
+  const key = await orUndo(complete, () => removeHolder(holder), `${holder.name} was added, but is not complete.`);
+  // The address changes first, because that closes the dialogs of the previous page.
   location.assign(address(holder.kind, holder.name));
+  if (key) keys.show(holder.name, key.id, key.secret);
 }

@@ -113,14 +113,25 @@ export function expiry(time) {
 /** @param {string | null} [time] */
 const hasExpired = time => Date.parse(time ?? '') < Date.now();
 
+/** Stands in place of the buttons of the key with which the reader has signed in. They would lock the reader out. */
+export const sessionNote = () => html`<span class="soft small">You are signed in with this key.</span>`;
+
+function actions(key, keys) {
+  if (key.id === caller().access_key) return sessionNote();
+  if (!may('root')) return nothing;
+  return [
+    button(key.is_enabled ? 'Disable' : 'Enable', key.id, () => enable(key)),
+    key.user ? nothing : button('Remove', key.id, () => remove(key, keys)),
+  ];
+}
+
 const row = (key, _, keys) => html`<tr>
   <td><strong>${named(key.user ?? key.account)}</strong>
     <span class="soft small note">${key.user ? `user of ${key.account}` : key.is_root ? 'root key' : 'account'}</span></td>
   <td><code>${key.id}</code> ${key.is_enabled || hasExpired(key.expires_at) ? expiry(key.expires_at) : html`<span class="risk small">disabled</span>`}
     <span class="soft small note">${named(key.description || `created ${moment(key.created_at)}`)}</span></td>
   <td class="soft small">${key.last_used_at ? `used ${moment(key.last_used_at)}` : 'no known use'}</td>
-  <td class="actions">${may('root') ? [button(key.is_enabled ? 'Disable' : 'Enable', key.id, () => enable(key)),
-    key.user ? nothing : button('Remove', key.id, () => remove(key, keys))] : nothing}</td>
+  <td class="actions">${actions(key, keys)}</td>
 </tr>`;
 
 const urlKeyRow = key => html`<tr>

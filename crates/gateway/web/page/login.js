@@ -10,6 +10,8 @@ const form = { problem: undefined, isBusy: false, usesKey: true };
 async function submit(event) {
   event.preventDefault();
   const fields = Object.fromEntries(new FormData(event.target));
+  // A pasted id often brings a space along. A secret can really begin or end with one.
+  fields.id &&= fields.id.trim();
   const isIn = await attempt(form, async () => {
     await signIn(fields);
     return true;

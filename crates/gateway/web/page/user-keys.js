@@ -1,14 +1,14 @@
 // The access keys of a user.
 import { html, nothing } from './view.js';
-import { carriesSecrets, isTemporary } from './caller.js';
-import { askToChange, button, change, row, section } from './controls.js';
+import { caller, carriesSecrets, isTemporary } from './caller.js';
+import { afterDays, askToChange, button, change, row, section } from './controls.js';
 import { field } from './dialog.js';
 import { call } from './iam.js';
-import { expiry, show } from './keys.js';
+import { expiry, sessionNote, show } from './keys.js';
 import { command, flag } from './names.js';
 import { text } from './requests.js';
 import { moment } from './text.js';
-import { named, whole } from './widgets.js';
+import { named } from './widgets.js';
 
 /** Returns why this page cannot create keys, or `undefined` if it can. */
 export function whyNoKeys() {
@@ -19,13 +19,13 @@ export function whyNoKeys() {
 }
 
 /**
- * Creates a key, and shows its secret.
+ * Creates a key, and returns it with its secret.
  * @param {string} UserName
  * @param {import('./iam.js').Parameters} [more]
  */
 export async function createKey(UserName, more) {
   const [key] = (await call('CreateAccessKey', { UserName, ...more })).getElementsByTagName('AccessKey');
-  show(UserName, text(key, 'AccessKeyId'), text(key, 'SecretAccessKey'));
+  return { id: text(key, 'AccessKeyId'), secret: text(key, 'SecretAccessKey') };
 }
 
 /**
@@ -52,8 +52,12 @@ export function keysView(UserName, keys) {
       html`<code>${AccessKeyId}</code> ${isActive ? nothing : html`<span class="risk small">disabled</span>`}`,
       html`${named(text(key, 'Description'))}<span class="note small">created ${moment(text(key, 'CreateDate'))}</span>
         ${expiry(text(key, 'KvfsExpires'))}`,
-      button(isActive ? 'Disable' : 'Enable', AccessKeyId, () => change(toggle)),
-      button('Remove', AccessKeyId, () => remove(AccessKeyId)),
+      AccessKeyId === caller().access_key
+        ? sessionNote()
+        : [
+            button(isActive ? 'Disable' : 'Enable', AccessKeyId, () => change(toggle)),
+            button('Remove', AccessKeyId, () => remove(AccessKeyId)),
+          ],
     );
   };
   const create = () =>
@@ -64,11 +68,13 @@ export function keysView(UserName, keys) {
       action: 'Create',
       command: ({ description, days }) =>
         command('kvfs user key', UserName, flag('--description', description), flag('--expires', days && `${days}d`)),
-      run: async ({ description, days }) =>
-        createKey(UserName, {
+      run: async ({ description, days }) => {
+        const { id, secret } = await createKey(UserName, {
           ...(description ? { Description: description } : {}),
-          ...(days ? { KvfsExpires: new Date(Date.now() + whole(days) * 86400_000).toISOString() } : {}),
-        }),
+          ...(days ? { KvfsExpires: afterDays(days) } : {}),
+        });
+        show(UserName, id, secret);
+      },
     });
   const obstacle = whyNoKeys();
   return section({

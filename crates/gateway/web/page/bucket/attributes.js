@@ -1,10 +1,11 @@
 // The tags and the lock of an object.
 import { html } from '../view.js';
 import { readSetting, writeSetting } from '../api.js';
+import { afterDays } from '../controls.js';
 import { ask, field } from '../dialog.js';
 import { command, visible } from '../names.js';
 import { text } from '../requests.js';
-import { exactly, facts, named, quiet, select, when, whole } from '../widgets.js';
+import { exactly, facts, named, quiet, select, when } from '../widgets.js';
 import { tag } from '../xml.js';
 import { can } from './place.js';
 
@@ -78,23 +79,27 @@ export function lockView(chosen, head) {
   const until = head.getResponseHeader('x-amz-object-lock-retain-until-date');
   const isHeld = head.getResponseHeader('x-amz-object-lock-legal-hold') === 'ON';
 
-  /** @param {number} days */
-  const after = days => new Date(Date.now() + days * 86400_000).toJSON() ?? '';
+  /** @param {Fields} fields */
+  const commandFor = fields => {
+    try {
+      return aws(chosen, 'retention', `Mode=${fields.mode},RetainUntilDate=${afterDays(fields.days)}`);
+    } catch {
+      // The dialog shows the error when it is submitted.
+      return aws(chosen, 'retention', `Mode=${fields.mode},RetainUntilDate=TIME`);
+    }
+  };
   const retain = () =>
     ask({
       title: 'Retain this version',
       body: html`<p>It cannot be deleted during this time.</p>${field('days', 'Days from now')}${select('mode', 'Mode', MODES, mode)}`,
       action: 'Retain',
       isDanger: true,
-      command: (/** @type {Fields} */ it) =>
-        aws(chosen, 'retention', `Mode=${it.mode},RetainUntilDate=${after(Number(it.days))}`),
-      run: (/** @type {Fields} */ it) =>
-        writeSetting(
-          bucket,
-          key,
-          'retention',
-          tag('Retention', [tag('Mode', it.mode), tag('RetainUntilDate', after(whole(it.days)))]),
-        ).then(reload),
+      command: commandFor,
+      run: async (/** @type {Fields} */ it) => {
+        const retention = tag('Retention', [tag('Mode', it.mode), tag('RetainUntilDate', afterDays(it.days))]);
+        await writeSetting(bucket, key, 'retention', retention);
+        await reload();
+      },
     });
   const status = isHeld ? 'OFF' : 'ON';
   const verb = isHeld ? 'Lift the legal hold' : 'Set a legal hold';

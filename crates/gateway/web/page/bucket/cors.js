@@ -11,8 +11,10 @@ import { changeRules, readRules } from './rule-list.js';
 
 /** @param {import('./place.js').Place} place */
 export async function load(place) {
-  const { bucket } = place;
-  const rules = can(place, 'GetBucketCORS') && (await ifAllowed(readRules(bucket, 'cors')));
+  const { bucket, summary } = place;
+  if (!can(place, 'GetBucketCORS')) return nothing;
+  // S3 responds with an error if there is no rule, and such errors would crowd the trace.
+  const rules = summary.cors_rules === 0 ? [] : await ifAllowed(readRules(bucket, 'cors'));
   if (!rules) return nothing;
   const mayChange = can(place, 'PutBucketCORS');
 

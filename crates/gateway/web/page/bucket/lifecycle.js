@@ -3,7 +3,7 @@
 // S3 can only replace all rules at once. So each change reads the document again, changes one rule in it, and sends it
 // back. Rules that others have added since the page was loaded are kept.
 import { html, nothing } from '../view.js';
-import { readSetting, writeSetting } from '../api.js';
+import { ifFound, send } from '../api.js';
 import { askToChange } from '../controls.js';
 import { field } from '../dialog.js';
 import { ifAllowed } from '../iam.js';
@@ -15,12 +15,17 @@ import { append, change, describe, scope, textAt, valuesOf } from './rule.js';
 
 /** @typedef {import('./rule.js').Values} Values */
 
+/** The header with the one part of the configuration that is not in its document. */
+const MINIMUM = 'x-amz-transition-default-minimum-object-size';
+
 /** @param {import('./place.js').Place} place */
 export async function load(place) {
-  const { bucket } = place;
-  const configuration = can(place, 'GetLifecycleConfiguration') && (await ifAllowed(read(bucket)));
-  if (!configuration) return nothing;
-  const rules = [...configuration.children];
+  const { bucket, summary } = place;
+  if (!can(place, 'GetLifecycleConfiguration')) return nothing;
+  // S3 responds with an error if there is no rule, and such errors would crowd the trace.
+  const stored = summary.lifecycle_rules === 0 ? storedIn() : await ifAllowed(read(bucket));
+  if (!stored) return nothing;
+  const rules = [...stored.configuration.children];
   const mayChange = can(place, 'PutLifecycleConfiguration');
 
   /** @param {Element} rule */
@@ -43,8 +48,16 @@ export async function load(place) {
 /** @param {Element} rule */
 const idOf = rule => textAt(rule, 'ID');
 
+/** @param {XMLHttpRequest} [response] Returns the rules, and the header that must be stored with them again. */
+function storedIn(response) {
+  const minimum = response?.getResponseHeader(MINIMUM);
+  /** @type {Record<string, string>} */
+  const headers = minimum ? { [MINIMUM]: minimum } : {};
+  return { configuration: parseXml(response?.responseText ?? '<LifecycleConfiguration/>'), headers };
+}
+
 /** @param {string} bucket */
-const read = async bucket => (await readSetting(bucket, '', 'lifecycle')) ?? parseXml('<LifecycleConfiguration/>');
+const read = async bucket => storedIn(await ifFound(send('GET', bucket, '', { parameters: { lifecycle: '' } })));
 
 /**
  * Returns the command that adds a rule with these fields, in place of the `edited` one. `kvfs` has no flags for some
@@ -91,10 +104,12 @@ function commandFor(bucket, it, rules, edited) {
  * @param {(configuration: Element) => void} work
  */
 async function update(bucket, work) {
-  const configuration = await read(bucket);
+  const { configuration, headers } = await read(bucket);
   work(configuration);
+  const parameters = { lifecycle: '' };
   // S3 refuses a configuration without rules.
-  await writeSetting(bucket, '', 'lifecycle', configuration.children.length ? sourceOf(configuration) : undefined);
+  if (configuration.children.length === 0) await send('DELETE', bucket, '', { parameters });
+  else await send('PUT', bucket, '', { parameters, headers, body: sourceOf(configuration) });
 }
 
 /**
@@ -139,6 +154,7 @@ function edit(bucket, rule, rules) {
       ${values.days === undefined ? html`<p>Its expiration has no number of days, and stays as it is.</p>` : nothing}
       ${form(values)}`,
     action: 'Save',
+    isEdit: true,
     command: fields => commandFor(bucket, fields, rules, rule),
     /** @param {Record<string, string>} fields */
     run: fields => update(bucket, configuration => change(find(configuration, rule), parse(fields))),
@@ -186,16 +202,12 @@ function parse(fields) {
     if (text && !/^0*[1-9]\d*$/.test(text)) throw new Error(`“${text}” is not a whole number above 0.`);
     return text;
   };
-  const oldDays = whole('oldDays') ?? '';
-  const oldKept = whole('oldKept') ?? '';
-  if (oldKept && !oldDays)
-    throw new Error('To keep some old versions, enter the days after which the others are deleted.');
   return {
     isEnabled: Boolean(fields.isEnabled),
     prefix: fields.prefix,
     days: whole('days'),
-    oldDays,
-    oldKept,
+    oldDays: whole('oldDays') ?? '',
+    oldKept: whole('oldKept') ?? '',
     uploadDays: whole('uploadDays') ?? '',
   };
 }

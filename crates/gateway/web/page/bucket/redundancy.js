@@ -1,6 +1,6 @@
 // The storage policy of a bucket: whether new objects get copies or erasure coding.
 import { html, nothing } from '../view.js';
-import { clusterStatus } from '../api.js';
+import { clusterStatus, get } from '../api.js';
 import { may } from '../caller.js';
 import { askToChange } from '../controls.js';
 import { field } from '../dialog.js';
@@ -76,6 +76,7 @@ function edit(bucket, policy) {
         ${field('read', 'Read quorum of copies', { value: policy.read_quorum, example: 'default', isOptional: true })}
       </div>`,
     action: 'Save',
+    isEdit: true,
     command: it => {
       const flags = [
         flag('--copies', it.copies),
@@ -85,32 +86,44 @@ function edit(bucket, policy) {
       ].flat();
       return command('kvfs bucket redundancy', bucket, flags.length ? flags : '--reset');
     },
-    run: async fields => admin('PUT', `bucket/policy?${query({ bucket })}`, parse(fields)),
+    run: async (fields, changed) => {
+      const current = await get('bucket/policy', { bucket });
+      await admin('PUT', `bucket/policy?${query({ bucket })}`, edited(current, fields, changed));
+    },
   });
 }
 
 /**
- * Returns the policy of a submitted form. Throws if it is invalid, or would make uploads fail.
- * @param {Record<string, string | undefined>} fields
- * @returns {Policy}
+ * Returns a policy with the fields that the reader has changed. Throws if one of them is invalid.
+ * @type {(current: Policy, fields: Record<string, string | undefined>, changed: Set<string>) => Policy}
  */
-function parse(fields) {
-  /** @param {string | undefined} text */
-  const whole = text => {
-    if (!text) return undefined;
-    if (!/^\s*\d{1,2}\s*$/.test(text)) throw new Error(`“${text}” is not a whole number from 1 to 16.`);
-    return Number(text);
-  };
-
-  const ec = fields.ec?.replaceAll(' ', '');
-  if (ec !== undefined) {
-    const [, data, parity] = /^(\d+)\+(\d+)$/.exec(ec) ?? [];
-    if (!data) throw new Error(`“${fields.ec}” is not a number of data and parity shards, such as 4+2.`);
-    // The store accepts such a policy, and then refuses the uploads.
-    const needed = Number(data) + Number(parity);
-    if (needed > disks()) {
-      throw new Error(`${ec} needs ${needed} disks, and the store has ${disks()}. Add disks, or choose fewer shards.`);
-    }
+function edited(current, fields, changed) {
+  const policy = { ...current };
+  if (['kind', 'copies', 'ec'].some(name => changed.has(name))) {
+    policy.ec = fields.ec && schemeOf(fields.ec);
+    policy.copies = numberOf(fields.copies);
   }
-  return { ec, copies: whole(fields.copies), write_quorum: whole(fields.write), read_quorum: whole(fields.read) };
+  if (changed.has('write')) policy.write_quorum = numberOf(fields.write);
+  if (changed.has('read')) policy.read_quorum = numberOf(fields.read);
+  return policy;
+}
+
+/** @param {string} [text] */
+function numberOf(text) {
+  if (!text) return undefined;
+  if (!/^\s*\d{1,2}\s*$/.test(text)) throw new Error(`“${text}” is not a whole number from 1 to 16.`);
+  return Number(text);
+}
+
+/** @param {string} text Returns it as `4+2`. Throws if it is invalid, or would make uploads fail. */
+function schemeOf(text) {
+  const ec = text.replaceAll(' ', '');
+  const [, data, parity] = /^(\d+)\+(\d+)$/.exec(ec) ?? [];
+  if (!data) throw new Error(`“${text}” is not a number of data and parity shards, such as 4+2.`);
+  // The store accepts such a policy, and then refuses the uploads.
+  const needed = Number(data) + Number(parity);
+  if (needed > disks()) {
+    throw new Error(`${ec} needs ${needed} disks, and the store has ${disks()}. Add disks, or choose fewer shards.`);
+  }
+  return ec;
 }

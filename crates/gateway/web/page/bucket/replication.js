@@ -1,7 +1,6 @@
 // The rules that replicate a bucket to other sites, with their lag and their failed objects.
 import { html, nothing } from '../view.js';
-import { get, send } from '../api.js';
-import { may } from '../caller.js';
+import { send } from '../api.js';
 import { askToChange, suggesting } from '../controls.js';
 import { field } from '../dialog.js';
 import { ifAllowed } from '../iam.js';
@@ -12,6 +11,7 @@ import { named, prose, quiet, setting, when } from '../widgets.js';
 import { sourceOf, tag } from '../xml.js';
 import { can } from './place.js';
 import { changeRules, readRules } from './rule-list.js';
+import { addressView, isSite } from './targets.js';
 
 /**
  * @typedef {object} Progress See `RuleReport` in crates/gateway/s3-wire/src/settings/replication.rs.
@@ -38,8 +38,11 @@ const SHOWN_FAILURES = 5;
  */
 let added;
 
-/** @param {import('./place.js').Place} place */
-export async function load(place) {
+/**
+ * @param {import('./place.js').Place} place
+ * @param {Admin.Target[]} [targets] Absent if the caller may not list them.
+ */
+export async function load(place, targets) {
   const { bucket } = place;
   const response =
     can(place, 'GetReplicationConfiguration') &&
@@ -47,9 +50,7 @@ export async function load(place) {
   if (!response) return nothing;
   /** @type {Progress[]} */
   const rules = JSON.parse(response.responseText).rules;
-  const targets = may('operate')
-    ? (await get('targets')).filter(it => it.url.startsWith('s3+')).map(it => it.name)
-    : [];
+  const sites = targets?.filter(isSite).map(it => it.name) ?? [];
   const mayChange = can(place, 'PutReplicationConfiguration');
 
   const fresh = added?.bucket === bucket ? added : undefined;
@@ -63,7 +64,8 @@ export async function load(place) {
   ];
 
   const items = rules.map(
-    rule => html`<li><strong>${rule.target}</strong><p class="small">${named(describe(rule))}</p>
+    rule => html`<li><strong>${rule.target}</strong>${addressView(targets?.find(it => it.name === rule.target))}
+    <p class="small">${named(describe(rule))}</p>
     ${warningsOf(rule).map(message => html`<p class="risk small">Warning: ${prose(message)}</p>`)}
     ${when(rule.problem, () => html`<p class="risk small">Interrupted: ${prose(rule.problem ?? '')}</p>`)}
     ${rule.failures.slice(0, SHOWN_FAILURES).map(it => html`<p class="risk small">${named(it.key)}: ${prose(it.reason)}</p>`)}
@@ -72,7 +74,7 @@ export async function load(place) {
   return setting(
     'Replication',
     rules.length ? html`<ul class="rules">${items}</ul>` : html`<p>The bucket is not copied to another site.</p>`,
-    when(mayChange, () => quiet('Add a site', () => add(bucket, targets, rules))),
+    when(mayChange, () => quiet('Add a site', () => add(bucket, sites, rules))),
   );
 }
 

@@ -21,6 +21,7 @@ export async function changeRules(bucket, name, { add, remove = [] }) {
   const rules = present.filter(it => !removed.some(rule => rule.isEqualNode(it))).map(sourceOf);
   if (removed.length && rules.length === present.length)
     throw new Error('Somebody has changed or removed this rule. Nothing was saved.');
+  if (add && rules.includes(add)) throw new Error('The bucket already has this rule.');
   if (add) rules.push(add);
   // S3 refuses an empty list for CORS and replication, and has no DELETE for notifications.
   const isEmpty = rules.length === present.filter(it => it.localName === 'Role').length;

@@ -90,9 +90,9 @@ export function append(configuration, id) {
  */
 export function change(rule, values) {
   const old = valuesOf(rule);
-  // Who clears the days wants to keep old versions, but the rule would then delete them at once.
-  if (old.oldDays && !values.oldDays && values.oldKept) {
-    throw new Error('Without days, old versions beyond that number would be deleted at once. Clear the number too.');
+  // Without days, the rule deletes the other versions at once. A rule that S3 has stored in that form may stay so.
+  if (values.oldKept && !values.oldDays && (old.oldDays || !old.oldKept)) {
+    throw new Error('To keep some old versions, enter the days after which the others are deleted.');
   }
   if (values.isEnabled !== old.isEnabled) child(rule, 'Status').textContent = values.isEnabled ? 'Enabled' : 'Disabled';
 

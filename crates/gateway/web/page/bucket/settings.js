@@ -1,40 +1,56 @@
 // The tab "Settings". It shows what the caller may read, with a button for what the caller may change.
 import { html } from '../view.js';
-import { changeHistory, get, readSetting, writeSetting } from '../api.js';
+import { changeHistory, get } from '../api.js';
 import { may } from '../caller.js';
 import { askToChange } from '../controls.js';
 import { field } from '../dialog.js';
-import { ifAllowed } from '../iam.js';
 import { command, flag } from '../names.js';
 import { admin, query } from '../requests.js';
-import { count, sentence, size, span } from '../text.js';
-import { exactly, quiet, select, setting, when, whole } from '../widgets.js';
-import { tag, textsOf } from '../xml.js';
-import { MODES } from './attributes.js';
+import { count, size, span } from '../text.js';
+import { exactly, quiet, setting, when, whole } from '../widgets.js';
+import * as encryption from './encryption.js';
 import * as lifecycle from './lifecycle.js';
+import * as lock from './lock.js';
 import { can } from './place.js';
 import * as redundancy from './redundancy.js';
 import { askToRemoveBucket } from './remove.js';
 import * as replication from './replication.js';
+import { targetsView } from './targets.js';
+import * as versioning from './versioning.js';
 import * as webhooks from './webhooks.js';
 import * as website from './website.js';
 
 /** @typedef {import('./place.js').Place} Place */
 
 const SECONDS = { d: 86400, h: 3600, m: 60, s: 1 };
-const BYTES = { TiB: 2 ** 40, GiB: 2 ** 30, MiB: 2 ** 20, KiB: 2 ** 10, B: 1 };
+const BYTES = {
+  PiB: 2 ** 50,
+  PB: 1e15,
+  TiB: 2 ** 40,
+  TB: 1e12,
+  GiB: 2 ** 30,
+  GB: 1e9,
+  MiB: 2 ** 20,
+  MB: 1e6,
+  KiB: 2 ** 10,
+  KB: 1e3,
+  B: 1,
+};
 
 /** @type {(visit: import('../console.js').Visit, place: Place) => Promise<import('../console.js').Page>} */
 export async function open(_, place) {
-  const { bucket, summary } = place;
-  const [report, rules, replicated, hooks, site, encrypted, locked] = await Promise.all([
+  const { bucket } = place;
+  const [report, targets] = await Promise.all([
     may('monitor') ? get('bucket/history', { bucket }) : undefined,
+    may('operate') ? get('targets') : undefined,
+  ]);
+  const [rules, replicated, hooks, site, encrypted, locked] = await Promise.all([
     lifecycle.load(place),
-    replication.load(place),
-    webhooks.load(place),
+    replication.load(place, targets),
+    webhooks.load(place, targets, report?.cursors),
     website.load(place),
-    summary.is_encrypted ? ifAllowed(readSetting(bucket, '', 'encryption')) : undefined,
-    summary.is_locked ? ifAllowed(readSetting(bucket, '', 'object-lock')) : undefined,
+    encryption.load(place),
+    lock.load(place),
   ]);
   const removal = () =>
     setting(
@@ -45,28 +61,20 @@ export async function open(_, place) {
   return {
     view: () => [
       history(place, report),
-      versions(place),
+      versioning.view(place),
       rules,
       quota(place),
-      encryption(place, encrypted),
-      lock(place, locked),
+      encrypted,
+      locked,
       replicated,
       hooks,
+      targetsView(targets),
       site,
       redundancy.view(place),
       when(can(place, 'DeleteBucket'), removal),
     ],
   };
 }
-
-/** @type {(bucket: string, isOn: boolean) => Promise<unknown>} */
-export const setVersioning = (bucket, isOn) =>
-  writeSetting(
-    bucket,
-    '',
-    'versioning',
-    tag('VersioningConfiguration', [tag('Status', isOn ? 'Enabled' : 'Suspended')]),
-  );
 
 /** @param {Place} place */
 export const askForHistory = ({ bucket, summary }, seconds = 7 * SECONDS.d) =>
@@ -79,6 +87,7 @@ export const askForHistory = ({ bucket, summary }, seconds = 7 * SECONDS.d) =>
         : 'The history begins now. What it keeps takes space, and does not count for the quota.'
     }</p>`,
     action: 'Save',
+    isEdit: summary.has_history,
     command: ({ keep }) => command('kvfs bucket history', bucket, flag('--keep', keep)),
     run: async ({ keep }) => changeHistory(bucket, { action: 'keep', seconds: amountOf(keep, SECONDS) }),
   });
@@ -123,34 +132,6 @@ function history(place, report) {
 }
 
 /** @param {Place} place */
-function versions(place) {
-  const { bucket, summary } = place;
-  const isOn = summary.versioning === 'enabled';
-  const verb = isOn ? 'Suspend versioning' : 'Keep old versions';
-  const change = () =>
-    askToChange({
-      title: `${verb} in ${bucket}?`,
-      body: html`<p>${
-        isOn
-          ? 'Existing versions stay. Later writes make no new ones.'
-          : 'Old versions take space and count for the quota, until you or a lifecycle rule delete them.'
-      }</p>`,
-      action: verb,
-      command: command('kvfs bucket versions', bucket, isOn ? 'off' : 'on'),
-      run: () => setVersioning(bucket, !isOn),
-    });
-  const text = {
-    enabled: 'On. A delete or an overwrite keeps the old version.',
-    suspended: 'Suspended. Existing versions stay.',
-  };
-  return setting(
-    'Versions',
-    html`<p>${text[/** @type {'enabled'} */ (summary.versioning)] ?? 'Off.'}</p>`,
-    when(can(place, 'PutBucketVersioning') && !summary.is_locked, () => quiet(verb, change)),
-  );
-}
-
-/** @param {Place} place */
 function quota({ bucket, summary }) {
   const { bytes = null, objects = null } = summary.quota ?? {};
   const change = () =>
@@ -160,13 +141,16 @@ function quota({ bucket, summary }) {
       ${field('size', 'Size, such as 500GiB', { value: bytes === null ? '' : withUnit(bytes, BYTES), example: 'no limit', isOptional: true })}
       ${field('objects', 'Objects', { value: objects, example: 'no limit', isOptional: true })}</div>`,
       action: 'Save',
+      isEdit: true,
       command: it =>
         command('kvfs bucket quota', bucket, '--size', it.size || 'none', '--objects', it.objects || 'none'),
-      run: async it =>
-        admin('PUT', `bucket/quota?${query({ bucket })}`, {
-          bytes: it.size ? bytesOf(it.size) : null,
-          objects: it.objects ? whole(it.objects) : null,
-        }),
+      run: async (it, changed) => {
+        // Both limits are stored together, so the other one is read again.
+        const stored = { ...(await get('bucket/summary', { bucket })).quota };
+        if (changed.has('size')) stored.bytes = it.size ? bytesOf(it.size) : null;
+        if (changed.has('objects')) stored.objects = it.objects ? whole(it.objects) : null;
+        await admin('PUT', `bucket/quota?${query({ bucket })}`, stored);
+      },
     });
   const limits = [bytes !== null && size(bytes), objects !== null && count(objects, 'object')]
     .filter(Boolean)
@@ -179,83 +163,6 @@ function quota({ bucket, summary }) {
     ),
   );
 }
-
-/** @type {(place: Place, present?: Element) => unknown} */
-function encryption(place, present) {
-  const { bucket, summary } = place;
-  /** @param {string[]} parts */
-  const write = parts =>
-    writeSetting(bucket, '', 'encryption', tag('ServerSideEncryptionConfiguration', [tag('Rule', parts)]));
-  /** @type {(isOn: boolean, key: string) => Promise<unknown>} */
-  const save = async (isOn, key) => {
-    // The same document can block SSE-C, and this form must not lift that block.
-    const [type] = textsOf(await ifAllowed(readSetting(bucket, '', 'encryption')), 'EncryptionType');
-    const blocked = type ? tag('BlockedEncryptionTypes', [tag('EncryptionType', type)]) : '';
-    const algorithm = [tag('SSEAlgorithm', key ? 'aws:kms' : 'AES256'), tag('KMSMasterKeyID', key || undefined)];
-    if (isOn) return write([tag('ApplyServerSideEncryptionByDefault', algorithm), blocked]);
-    await writeSetting(bucket, '', 'encryption');
-    return blocked && write([blocked]);
-  };
-  const change = () =>
-    askToChange({
-      title: `Encryption of ${bucket}`,
-      body: html`<p>This applies to new objects. Existing objects stay as they are.</p>
-      ${select('state', 'Server-side encryption', { on: 'On', off: 'Off' })}
-      ${field('key', 'Named key', { value: textsOf(present, 'KMSMasterKeyID')[0], example: 'the default key', isOptional: true })}`,
-      action: 'Save',
-      command: ({ state, key }) =>
-        command('kvfs bucket encrypt', bucket, state === 'off' ? '--off' : flag('--key', key)),
-      run: ({ state, key }) => save(state === 'on', key),
-    });
-  return setting(
-    'Encryption',
-    stateOf(summary.is_encrypted, summary.encryption),
-    when(can(place, 'PutEncryptionConfiguration'), () => quiet('Change', change, 'Change the encryption')),
-  );
-}
-
-/** @type {(place: Place, present?: Element) => unknown} */
-function lock(place, present) {
-  const { bucket, summary } = place;
-  const [years] = textsOf(present, 'Years');
-  const value = years ? Number(years) * 365 : textsOf(present, 'Days')[0];
-  const needsVersions = summary.versioning !== 'enabled';
-  const change = () =>
-    askToChange({
-      title: `Object lock of ${bucket}`,
-      body: html`${field('days', 'New versions cannot be deleted for (days)', { value, isOptional: summary.is_locked })}
-      ${select('mode', 'Mode', MODES, textsOf(present, 'Mode')[0])}
-      ${when(!summary.is_locked, () => html`<p class="risk">Object lock and versions cannot be switched off again.</p>`)}`,
-      action: 'Save',
-      isDanger: !summary.is_locked,
-      command: ({ days, mode }) => [
-        needsVersions && command('kvfs bucket versions', bucket, 'on'),
-        command(
-          'kvfs bucket lock',
-          bucket,
-          days || !summary.is_locked ? ['--days', days || 'DAYS', '--mode', mode.toLowerCase()] : '--reset',
-        ),
-      ],
-      run: async ({ days, mode }) => {
-        const rule = days && tag('Rule', [tag('DefaultRetention', [tag('Mode', mode), tag('Days', whole(days))])]);
-        if (needsVersions) await setVersioning(bucket, true);
-        await writeSetting(
-          bucket,
-          '',
-          'object-lock',
-          tag('ObjectLockConfiguration', [tag('ObjectLockEnabled', 'Enabled'), rule]),
-        );
-      },
-    });
-  return setting(
-    'Object lock',
-    stateOf(summary.is_locked, summary.lock),
-    when(can(place, 'PutBucketObjectLockConfiguration'), () => quiet('Change', change, 'Change the object lock')),
-  );
-}
-
-/** @type {(isOn: boolean, words?: string | null) => unknown} */
-const stateOf = (isOn, words) => html`<p>${isOn ? sentence(words || 'on') : 'Off.'}</p>`;
 
 /** @type {(amount: number, units: Record<string, number>) => string} Uses the largest unit that is exact. */
 function withUnit(amount, units) {

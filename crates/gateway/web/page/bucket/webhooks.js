@@ -2,29 +2,43 @@
 import { html, nothing } from '../view.js';
 import { get } from '../api.js';
 import { may } from '../caller.js';
-import { askToChange, suggesting } from '../controls.js';
+import { askToChange, orUndo, suggesting } from '../controls.js';
 import { field } from '../dialog.js';
 import { ifAllowed } from '../iam.js';
 import { command, flag } from '../names.js';
-import { admin, text } from '../requests.js';
-import { named, quiet, select, setting, when } from '../widgets.js';
+import { text } from '../requests.js';
+import { count, span } from '../text.js';
+import { named, prose, quiet, select, setting, when } from '../widgets.js';
 import { tag, textsOf } from '../xml.js';
 import { can } from './place.js';
 import { changeRules, readRules } from './rule-list.js';
+import {
+  addressView,
+  checkTarget,
+  isSite,
+  removeTarget,
+  reportTest,
+  secretField,
+  storeTarget,
+  targetCommand,
+} from './targets.js';
 
+/** @typedef {import('../controls.js').Fields} Fields */
 /** @typedef {import('./place.js').Place} Place */
 
 /** @type {Record<string, string>} */
 const EVENTS = { put: 's3:ObjectCreated:*', delete: 's3:ObjectRemoved:*' };
 
-/** @param {Place} place */
-export async function load(place) {
+/**
+ * @param {Place} place
+ * @param {Admin.Target[]} [targets] Absent if the caller may not list them.
+ * @param {Admin.CursorInfo[]} [cursors] The progress of each target. Absent if the caller may not read it.
+ */
+export async function load(place, targets, cursors) {
   const { bucket } = place;
   const rules = can(place, 'GetBucketNotification') && (await ifAllowed(readRules(bucket, 'notification')));
   if (!rules) return nothing;
-  const targets = may('operate')
-    ? (await get('targets')).filter(it => !it.url.startsWith('s3+')).map(it => it.name)
-    : [];
+  const names = targets?.filter(it => !isSite(it)).map(it => it.name) ?? [];
   const mayChange = can(place, 'PutBucketNotification');
 
   /** @param {Element} rule */
@@ -39,14 +53,26 @@ export async function load(place) {
         command: command('kvfs bucket notify', bucket, flag('--remove', text(rule, 'Id') || target)),
         run: () => changeRules(bucket, 'notification', { remove: rule }),
       });
-    return html`<li><strong>${target}</strong><p class="small">${named([...textsOf(rule, 'Event'), ...filters].join(', '))}</p>
+    const known = targets?.find(it => it.name === target);
+    const cursor = cursors?.find(it => it.kind === 'target' && it.name === target);
+    return html`<li><strong>${target}</strong>${addressView(known)}
+      <p class="small">${named([...textsOf(rule, 'Event'), ...filters].join(', '))}</p>
+      ${when(targets && !known, () => html`<p class="risk small">The store has no target with this name.</p>`)}
+      ${cursor && deliveryView(cursor)}
       ${when(mayChange, () => quiet('Remove', remove, `Remove the rule for ${target}`))}</li>`;
   }
   return setting(
     'Event notifications',
     rules.length ? html`<ul class="rules">${rules.map(item)}</ul>` : html`<p>No events are sent.</p>`,
-    when(mayChange, () => quiet('Add a webhook or broker', () => add(place, targets, rules))),
+    when(mayChange, () => quiet('Add a webhook or broker', () => add(place, names, rules))),
   );
+}
+
+/** @param {Admin.CursorInfo} cursor Returns how far the events of this bucket have reached a target. */
+function deliveryView({ waiting, lag_seconds, missed, problem }) {
+  return html`<p class="small">${waiting ? `Behind by ${count(waiting, 'change')} and ${span(lag_seconds)}.` : 'No event waits.'}
+      ${when(missed, () => `It has missed ${count(missed, 'change')}.`)}</p>
+    ${when(problem, () => html`<p class="risk small">Interrupted: ${prose(problem ?? '')}</p>`)}`;
 }
 
 /**
@@ -59,38 +85,32 @@ function targetOf(rule) {
   return last === 'webhook' ? id : `${last}-${id}`;
 }
 
-/** @param {string} url Returns whether a URL has a user or a password, which the server refuses. */
-const hasLogin = url => /^[^/]*\/\/[^/?]*@|^(kafka|amqp).*@/i.test(url);
-
 /** Returns the fields with which an administrator registers a target. */
 const newTarget = () => html`
   ${field('url', 'Its address, if it is new', { example: 'https://app.example.org/hook', isOptional: true })}
   <p class="soft small">A broker has an address such as <code>kafka://HOST:9092/TOPIC</code> or
     <code>amqp://HOST?exchange=s3&amp;routing-key=new</code>. For TLS, write <code>kafka+tls</code> or <code>amqps</code>.</p>
-  <label class="field"><span>Its token, or USER:PASSWORD for a broker</span>
-    <input name="token" type="password" autocomplete="new-password"></label>`;
+  ${secretField('Its token, or USER:PASSWORD for a broker')}`;
 
 /**
- * Registers the target of the dialog, unless the store has it already.
- * @type {(fields: import('../controls.js').Fields, owner: string) => Promise<void>}
+ * Returns the target that the dialog describes, unless the store has it already.
+ * @type {(fields: Fields, owner: string) => Promise<Admin.Target | undefined>}
  */
-async function register({ target: name, url, token }, owner) {
+async function targetToAdd({ target: name, url: entered, token }, owner) {
+  const url = entered?.trim();
   if (!url && token)
     throw new Error('A token is stored only with a new address. Enter the address, or clear the token.');
-  if (!url) return;
+  if (!url) return undefined;
   const known = (await get('targets')).find(it => it.name === name);
-  if (known && known.url !== url)
-    throw new Error(`${name} exists with another address. Clear the address, or choose another name.`);
-  if (known && token) throw new Error(`${name} exists already. Clear the token, or change it with kvfs target add.`);
-  if (!known) await admin('POST', 'targets', { target: { name, url, accounts: [owner] }, token: token || undefined });
+  if (known && (known.url !== url || token)) {
+    throw new Error(`The target ${name} exists. Choose another name, or change its address or token under “Targets”.`);
+  }
+  return known ? undefined : { name, url, accounts: [owner] };
 }
 
-/**
- * Returns the events for the command, which replaces a rule with the same target and filters.
- * @type {(rules: Element[], fields: import('../controls.js').Fields) => string}
- */
-function eventsFor(rules, fields) {
-  const same = rules.find(
+/** @type {(rules: Element[], fields: Fields) => Element[]} Returns the rules with the target and filters of the dialog. */
+const rulesLike = (rules, fields) =>
+  rules.filter(
     rule =>
       targetOf(rule) === fields.target &&
       ['prefix', 'suffix'].every(name => {
@@ -98,7 +118,30 @@ function eventsFor(rules, fields) {
         return (filter ? text(filter, 'Value') : '') === fields[name];
       }),
   );
-  return [...textsOf(same, 'Event'), fields.events].join(',');
+
+/**
+ * Returns the events for the command, which replaces a rule with the same target and filters.
+ * @type {(rules: Element[], fields: Fields) => string}
+ */
+const eventsFor = (rules, fields) => [...textsOf(rulesLike(rules, fields)[0], 'Event'), fields.events].join(',');
+
+/**
+ * Returns the rule for those events of the dialog that no rule sends yet. Throws if there are none.
+ * @type {(rules: Element[], fields: Fields) => string}
+ */
+function ruleFor(rules, fields) {
+  const sent = rulesLike(rules, fields).flatMap(rule => textsOf(rule, 'Event'));
+  const wanted = fields.events.split(',').map(name => EVENTS[name]);
+  const events = wanted.filter(event => !sent.includes(event));
+  if (events.length === 0) throw new Error(`A rule already sends these events to ${fields.target}.`);
+  const filters = ['prefix', 'suffix']
+    .filter(name => fields[name])
+    .map(name => tag('FilterRule', [tag('Name', name), tag('Value', fields[name])]));
+  return tag('QueueConfiguration', [
+    tag('Queue', `arn:kvfs:sqs:::${fields.target}`),
+    ...events.map(event => tag('Event', event)),
+    filters.length ? tag('Filter', [tag('S3Key', filters)]) : '',
+  ]);
 }
 
 /** @type {(place: Place, targets: string[], rules: Element[]) => void} */
@@ -117,14 +160,7 @@ const add = ({ bucket, summary }, targets, rules) =>
     action: 'Add',
     command: it => [
       it.url &&
-        command(
-          'kvfs target add',
-          it.target || 'NAME',
-          hasLogin(it.url) ? 'URL' : it.url,
-          '--account',
-          summary.owner,
-          flag('--token-file', it.token && 'FILE'),
-        ),
+        targetCommand(it.target, it.url, ['--account', summary.owner], flag('--token-file', it.token && 'FILE')),
       command(
         'kvfs bucket notify',
         bucket,
@@ -137,16 +173,14 @@ const add = ({ bucket, summary }, targets, rules) =>
       ),
     ],
     run: async it => {
-      await register(it, summary.owner);
-      const filters = ['prefix', 'suffix']
-        .filter(name => it[name])
-        .map(name => tag('FilterRule', [tag('Name', name), tag('Value', it[name])]));
-      await changeRules(bucket, 'notification', {
-        add: tag('QueueConfiguration', [
-          tag('Queue', `arn:kvfs:sqs:::${it.target}`),
-          ...it.events.split(',').map(name => tag('Event', EVENTS[name])),
-          filters.length ? tag('Filter', [tag('S3Key', filters)]) : '',
-        ]),
-      });
+      const target = await targetToAdd(it, summary.owner);
+      const rule = ruleFor(await readRules(bucket, 'notification'), it);
+      const addRule = () => changeRules(bucket, 'notification', { add: rule });
+      if (!target) return addRule();
+
+      const check = await checkTarget(target, it.token);
+      await storeTarget(target, it.token);
+      await orUndo(addRule, () => removeTarget(target.name), `The target ${target.name} was added without a rule.`);
+      return reportTest(target.name, check);
     },
   });

@@ -101,6 +101,11 @@ impl<'a> Steps<'a> {
 
     /// Sends an S3 request. An error has the code and the message that a client would have got.
     pub async fn s3(&self, step: Step<'_>) -> Result<Reply> {
+        read(self.stream(step).await?).await
+    }
+
+    /// Like [`Self::s3`], for a response of any length. The caller reads its body.
+    pub async fn stream(&self, step: Step<'_>) -> Result<Response> {
         let mut target = format!("/{}", self.call.bucket_name()?);
         if !step.key.is_empty() {
             target += &format!("/{}", percent_encode(step.key.as_bytes(), ENCODED_PATH));
@@ -117,10 +122,10 @@ impl<'a> Steps<'a> {
     pub async fn iam(&self, action: &str, parameters: Pairs<'_>) -> Result<Bytes> {
         let body = form(&[&[("Action", action)], parameters].concat());
         let request = self.request(Method::POST, "/", &[], body.into())?;
-        Ok(self.send(request).await?.body)
+        Ok(read(self.send(request).await?).await?.body)
     }
 
-    async fn send(&self, request: Request) -> Result<Reply> {
+    async fn send(&self, request: Request) -> Result<Response> {
         let number = self.sent.fetch_add(1, Ordering::Relaxed) + 1;
         if number > MAX_STEPS {
             let message = format!("A request for a plan can take at most {MAX_STEPS} steps.");
@@ -130,17 +135,11 @@ impl<'a> Steps<'a> {
         let id = format!("{id:.MAX_ID_CHARS$}-{number:04}");
 
         let response = respond(self.call.listener, request);
-        let (head, body) = request_id::scope(Some(id.into()), response)
-            .await
-            .into_parts();
-        let body = short_body::read(body, MAX_RESPONSE_BYTES).await;
-        let body = body.ok_or(Code::InternalError)?;
-        match head.extensions.get::<Code>() {
-            Some(code) => Err(error(*code, &body)),
-            None => Ok(Reply {
-                headers: head.headers,
-                body,
-            }),
+        let response = request_id::scope(Some(id.into()), response).await;
+        let refusal = response.extensions().get::<Code>().copied();
+        match refusal {
+            Some(code) => Err(error(code, &read(response).await?.body)),
+            None => Ok(response),
         }
     }
 
@@ -182,6 +181,15 @@ impl<'a> Steps<'a> {
 /// Handles a step. The future is boxed, because the handler of requests calls itself through it.
 fn respond(listener: &Listener, request: Request) -> BoxFuture<'_, Response> {
     Box::pin(handle(listener, request))
+}
+
+async fn read(response: Response) -> Result<Reply> {
+    let (head, body) = response.into_parts();
+    let body = short_body::read(body, MAX_RESPONSE_BYTES).await;
+    Ok(Reply {
+        headers: head.headers,
+        body: body.ok_or(Code::InternalError)?,
+    })
 }
 
 fn form(pairs: Pairs<'_>) -> String {

@@ -178,10 +178,34 @@ impl<'a> Key<'a> {
                 return Ok(false);
             }
         }
-        Ok(!needs_bytes || digest(ours).await? == digest(theirs).await?)
+        Ok(!needs_bytes || self.digest(copy).await? == self.digest(source).await?)
     }
 
-    /// Finds a version, without a check of permissions.
+    async fn digest(&self, id: VersionId) -> Result<Vec<u8>> {
+        let id = id.to_string();
+        let query = [("versionId", id.as_str())];
+        let step = Step {
+            key: self.text,
+            query: &query,
+            ..Step::default()
+        };
+        let response = self.steps.stream(step).await?;
+        let mut body = response.into_body().into_data_stream();
+        let mut digest = Md5::new();
+        while let Some(bytes) = body.next().await {
+            let unreadable = |error: axum::Error| {
+                S3Error::new(
+                    Code::InternalError,
+                    format!("A version cannot be read: {error}"),
+                )
+            };
+            digest.update(bytes.map_err(unreadable)?);
+        }
+        Ok(digest.finalize().to_vec())
+    }
+
+    /// Finds a version, without a check of permissions. It serves only to find out whether the
+    /// headers and tags of two versions are equal.
     async fn open(&self, id: VersionId) -> Result<Option<Box<Opened>>> {
         Ok(
             match self.steps.call.store().find(&self.name, Some(id)).await?.1 {
@@ -339,13 +363,4 @@ fn set(pairs: &[(String, String)]) -> BTreeSet<&(String, String)> {
 
 fn quoted(etag: &str) -> String {
     format!("\"{etag}\"")
-}
-
-async fn digest(opened: Box<Opened>) -> Result<Vec<u8>> {
-    let mut body = opened.content.read(0..opened.object.size).await?;
-    let mut digest = Md5::new();
-    while let Some(bytes) = body.next().await {
-        digest.update(bytes.map_err(|message| S3Error::new(Code::InternalError, message))?);
-    }
-    Ok(digest.finalize().to_vec())
 }

@@ -10,4 +10,5 @@ pub mod model;
 pub mod replicas;
 pub mod service;
 pub mod store;
+mod subject;
 pub mod website;

@@ -126,7 +126,8 @@ pub fn is_folder_name(text: &str) -> bool {
     !text.trim_end_matches('/').is_empty() && !text.contains(['*', '?', '$'])
 }
 
-/// Who may use a bucket.
+/// Who may use a bucket. The facts about the public access block are `None` for a caller who may
+/// not read it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct BucketAccess {
     /// The text of the policy.
@@ -137,14 +138,14 @@ pub struct BucketAccess {
     pub public: String,
     /// What they could do without the public access block, if that is more.
     pub public_if_unblocked: Option<String>,
-    /// The flags of the public access block that are set, if the caller may read them.
+    /// The flags of the public access block that are set.
     pub block: Option<Vec<String>>,
     /// Whether all flags of that block are set.
-    pub is_blocked: bool,
+    pub is_blocked: Option<bool>,
     /// Whether the block lets a policy publish objects.
-    pub can_publish: bool,
+    pub can_publish: Option<bool>,
     /// Whether the ACL of an object can publish it.
-    pub has_public_acls: bool,
+    pub has_public_acls: Option<bool>,
     /// Those who were removed, but still have access for another reason.
     pub remaining: Vec<Remaining>,
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use admin_api::buckets::summary::{
-    BucketBrief, BucketSummary, Folder, Holder, MAX_HOLDERS, ObjectPermissions, Reach,
+    BucketBrief, BucketSummary, Holder, MAX_HOLDERS, ObjectPermissions,
 };
 use admin_api::caller::AdminPermission;
 use admin_api::status::warning::Step;
@@ -11,84 +11,17 @@ use domain::encryption::Encryption;
 use domain::timestamp::rfc3339;
 use iam::Identities;
 use iam::access::policy::{Kind, Policy, is_managed_public};
-use iam::access::survey::{Survey, exceeds};
-use iam::access::{Budget, Caller, Ownership, PublicAccess, Scope};
+use iam::access::{Caller, Ownership, PublicAccess, Scope};
 use s3_wire::error::{Code, Result};
 use serde_json::Value;
 
 use super::is_word;
-use crate::model::{Bucket, Versioning};
+use crate::model::Versioning;
 use crate::service::AdminCaller;
+pub use crate::subject::Subject;
+use crate::subject::{ANY_ACCOUNT, has_more, has_more_reach};
 
-/// An account name that no policy and no ACL can name. It stands for any signed-in stranger.
-const ANY_ACCOUNT: &str = "*";
-
-/// The bucket that is being summarized.
-pub struct Subject<'a> {
-    name: &'a str,
-    bucket: &'a Bucket,
-    budget: Budget,
-}
-
-impl<'a> Subject<'a> {
-    /// Creates the subject. All permission checks for it share one request's limit on the work of
-    /// evaluating policies.
-    pub fn new(name: &'a str, bucket: &'a Bucket) -> Self {
-        Self {
-            name,
-            bucket,
-            budget: Budget::default(),
-        }
-    }
-
-    /// Returns the permissions of a caller.
-    pub fn holder(&self, caller: &Caller) -> Holder {
-        self.survey(caller).holder()
-    }
-
-    /// Returns the permissions of callers without a key, if they have any.
-    pub fn public(&self) -> Option<Holder> {
-        Some(self.holder(&Caller::Anonymous)).filter(|holder| !holder.text.is_empty())
-    }
-
-    /// Returns where callers without a key have permissions.
-    pub fn public_folders(&self) -> Vec<Folder> {
-        self.survey(&Caller::Anonymous).places()
-    }
-
-    /// Returns whether a caller may take an action on all, some or none of the keys with a prefix.
-    pub fn reach(&self, caller: &Caller, action: &str, prefix: &str) -> Reach {
-        self.survey(caller).reach(action, prefix)
-    }
-
-    /// Returns the permissions of an account or a user, if they go beyond those of any stranger.
-    pub fn beyond_strangers(&self, caller: &Caller) -> Option<Holder> {
-        let stranger = match caller.member() {
-            Some(_) => Caller::Anonymous,
-            None => Caller::Account(ANY_ACCOUNT.into()),
-        };
-        Some(self.holder(caller)).filter(|holder| has_more(holder, &self.holder(&stranger)))
-    }
-
-    /// Returns whether `who` may see the setting that `action` reads.
-    pub fn shows(&self, who: &AdminCaller, action: &str) -> bool {
-        let arn = format!("arn:aws:s3:::{}", self.name);
-        who.permission >= AdminPermission::Operate
-            || who.decide(self.bucket.scope(), action, &arn).is_allowed()
-    }
-
-    /// Returns whether `who` may see the permissions of other accounts.
-    pub fn shows_accounts(&self, who: &AdminCaller) -> bool {
-        self.shows(who, "s3:GetBucketPolicy") && self.shows(who, "s3:GetBucketAcl")
-    }
-
-    /// Returns whether `who` may also see the permissions of users and roles.
-    pub fn shows_users(&self, who: &AdminCaller) -> bool {
-        let check = who.decide(Scope::Account, "iam:SimulatePrincipalPolicy", "*");
-        who.permission >= AdminPermission::Operate
-            || self.is_own(who) && check.is_allowed() && self.shows_accounts(who)
-    }
-
+impl Subject<'_> {
     /// Returns the least invasive advice that would end the access of anonymous callers.
     pub fn step_to_private(&self) -> Step {
         let policy = self.policy_without_public();
@@ -147,7 +80,7 @@ impl<'a> Subject<'a> {
             return Err(Code::AccessDenied.into());
         }
         let bucket = self.bucket;
-        let may = |action| self.shows(who, action);
+        let may = |action| who.sees(self, action);
 
         let mut summary = BucketSummary {
             brief,
@@ -166,8 +99,8 @@ impl<'a> Subject<'a> {
             notification_rules: may("s3:GetBucketNotification")
                 .then_some(bucket.notifications.len()),
         };
-        if self.shows_accounts(who) {
-            let sees_users = self.shows_users(who);
+        if who.sees_accounts(self) {
+            let sees_users = who.sees_users(self);
             let holders = self.holders(store, sees_users).await?;
             summary.access_notes = self.notes(&holders, sees_users);
             summary.omits_users = !sees_users;
@@ -341,37 +274,4 @@ impl<'a> Subject<'a> {
     fn is_own(&self, who: &AdminCaller) -> bool {
         who.caller.account() == Some(&self.bucket.acl.owner)
     }
-
-    fn survey<'s>(&'s self, caller: &'s Caller) -> Survey<'s> {
-        Survey {
-            bucket: self.name,
-            rules: self.bucket.rules(),
-            caller,
-            budget: &self.budget,
-        }
-    }
-}
-
-/// Returns whether `holder` can have a permission that `other` lacks.
-fn has_more(holder: &Holder, other: &Holder) -> bool {
-    has_more_reach(holder, other)
-        || holder
-            .because
-            .iter()
-            .any(|reason| !other.because.contains(reason))
-}
-
-fn has_more_reach(holder: &Holder, other: &Holder) -> bool {
-    let of_other = |prefix: &str| {
-        let parent = other
-            .folders
-            .iter()
-            .rfind(|folder| prefix.starts_with(&folder.prefix));
-        parent.map_or(other.permissions, |parent| parent.permissions)
-    };
-    exceeds(holder.permissions, other.permissions)
-        || holder
-            .folders
-            .iter()
-            .any(|folder| exceeds(folder.permissions, of_other(&folder.prefix)))
 }

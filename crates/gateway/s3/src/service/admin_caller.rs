@@ -17,6 +17,7 @@ use super::context::RequestContext;
 use super::operations::identities::{authenticate, signing};
 use super::origin::Origin;
 use super::signer::Signer;
+use crate::subject::Subject;
 
 /// Maximum wait for the newest access keys, in a request that must also work while the metadata has
 /// no leader.
@@ -31,6 +32,8 @@ pub struct AdminCaller {
     pub key: Option<String>,
     /// The sender's admin permission.
     pub permission: AdminPermission,
+    /// `None` for the admin token.
+    signer: Option<Signer>,
     s3_service: S3Service,
     origin: Origin,
     headers: HeaderMap,
@@ -43,6 +46,7 @@ impl AdminCaller {
             caller: Caller::Account(ADMIN.into()),
             key: None,
             permission: AdminPermission::Root,
+            signer: None,
             s3_service: s3_service.clone(),
             origin: Origin {
                 signing: Some(signing(parts)),
@@ -83,6 +87,23 @@ impl AdminCaller {
             }
         };
 
+        let found = Self::with_token(s3_service, parts);
+        found.signed_by(signer, is_urgent).await
+    }
+
+    /// Checks the credentials again for a later step of the same request, and returns the sender
+    /// with its current permission. Fails if its key was revoked or has expired meanwhile.
+    pub async fn verify_again(mut self, is_urgent: bool) -> Result<Self> {
+        let Some(signer) = self.signer.take() else {
+            return Ok(self);
+        };
+        let now_ms = self.s3_service.clock.wall_ms();
+        self.signed_by(signer.at(now_ms), is_urgent).await
+    }
+
+    /// Fetches the newest access keys, and gives this sender the identity that `signer` has then.
+    async fn signed_by(mut self, signer: Signer, is_urgent: bool) -> Result<Self> {
+        let s3_service = self.s3_service.clone();
         let refresh = async {
             s3_service.store.fresh_directory().await?;
             s3_service.store.refresh_root().await
@@ -95,16 +116,18 @@ impl AdminCaller {
             refresh.await?;
         }
 
-        let mut found = Self::with_token(s3_service, parts);
-        found.caller = signer.current_caller()?;
-        if !signer.is_root() {
-            found.permission = operators::permission_of(&found.caller, &|key, _| found.value(key));
-        }
+        self.caller = signer.current_caller()?;
+        self.permission = if signer.is_root() {
+            AdminPermission::Root
+        } else {
+            operators::permission_of(&self.caller, &|key, _| self.value(key))
+        };
         s3_service
             .requests
             .note_use(&signer.id, s3_service.clock.wall_ms());
-        found.key = Some(signer.id);
-        Ok(found)
+        self.key = Some(signer.id.clone());
+        self.signer = Some(signer);
+        Ok(self)
     }
 
     /// Returns the sender of a signed S3 request, with the policies that this gateway knows now.
@@ -114,6 +137,7 @@ impl AdminCaller {
             caller: signer.current_caller()?,
             key: Some(signer.id.clone()),
             permission: AdminPermission::Root,
+            signer: Some(signer.clone()),
             s3_service: call.s3_service.clone(),
             origin: call.origin,
             headers: call.headers.clone(),
@@ -141,6 +165,26 @@ impl AdminCaller {
             budget: &Budget::default(),
         };
         authorize(scope, &access)
+    }
+
+    /// Returns whether this caller may see the setting of a bucket that `action` reads.
+    pub(crate) fn sees(&self, subject: &Subject<'_>, action: &str) -> bool {
+        let arn = format!("arn:aws:s3:::{}", subject.name);
+        let verdict = self.decide(subject.bucket.scope(), action, &arn);
+        self.permission >= AdminPermission::Operate || verdict.is_allowed()
+    }
+
+    /// Returns whether this caller may see the permissions of other accounts in a bucket.
+    pub(crate) fn sees_accounts(&self, subject: &Subject<'_>) -> bool {
+        self.sees(subject, "s3:GetBucketPolicy") && self.sees(subject, "s3:GetBucketAcl")
+    }
+
+    /// Returns whether this caller may also see the permissions of users and roles.
+    pub(crate) fn sees_users(&self, subject: &Subject<'_>) -> bool {
+        let is_own = self.caller.account() == Some(&subject.bucket.acl.owner);
+        let check = self.decide(Scope::Account, "iam:SimulatePrincipalPolicy", "*");
+        self.permission >= AdminPermission::Operate
+            || is_own && check.is_allowed() && self.sees_accounts(subject)
     }
 
     fn value(&self, key: &str) -> Option<Vec<String>> {

@@ -13,6 +13,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use axum::response::Response;
 use bootstrap::short_body;
+use domain::BucketName;
 use futures_util::future::BoxFuture;
 use percent_encoding::percent_encode;
 use platform::request_id;
@@ -60,6 +61,8 @@ pub(super) struct Steps<'a> {
 #[derive(Default)]
 pub(super) struct Step<'a> {
     pub method: Method,
+    /// The bucket, in a plan that has none of its own.
+    pub bucket: Option<&'a BucketName>,
     /// The object key. It is empty for a request about the bucket.
     pub key: &'a str,
     pub query: Pairs<'a>,
@@ -106,7 +109,8 @@ impl<'a> Steps<'a> {
 
     /// Like [`Self::s3`], for a response of any length. The caller reads its body.
     pub async fn stream(&self, step: Step<'_>) -> Result<Response> {
-        let mut target = format!("/{}", self.call.bucket_name()?);
+        let bucket = step.bucket.map_or_else(|| self.call.bucket_name(), Ok)?;
+        let mut target = format!("/{bucket}");
         if !step.key.is_empty() {
             target += &format!("/{}", percent_encode(step.key.as_bytes(), ENCODED_PATH));
         }

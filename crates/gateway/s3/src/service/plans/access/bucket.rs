@@ -5,24 +5,25 @@
 
 use admin_api::buckets::summary::Reach;
 use admin_api::caller::AdminPermission;
+use axum::http::Method;
 use iam::access::grants::{PUBLIC, USER, grant_of, statements_in};
-use iam::access::policy::{Policy, digest};
+use iam::access::policy::Policy;
 use iam::access::{Caller, Ownership, PublicAccess};
 use iam::parameters::is_in_names;
 use iam::{Directory, Identities};
 use s3_wire::error::{Code, Result};
 use s3_wire::plans::access::{
-    AccessRequest, BucketAccess, BucketChange, Grant, Grantee, Outcome, Permission, Plan,
-    Remaining, is_folder_name,
+    AccessRequest, BucketAccess, BucketChange, Grant, Grantee, OLD_POLICY, Outcome, Permission,
+    Plan, Remaining, is_folder_name,
 };
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::bucket_plan::{Draft, full_name, is_for, prefix_of};
 use super::writes::{self, Reversible};
-use crate::diagnostics::summary::Subject;
 use crate::model::Bucket;
 use crate::service::AdminCaller;
 use crate::service::plans::steps::{Step, Steps};
+use crate::subject::Subject;
 
 /// Maximum number of names in a change. Fewer statements than that fit into a policy.
 const MAX_NAMES: usize = 200;
@@ -58,9 +59,17 @@ pub(in crate::service::plans) async fn run(
         }
     }
     let change = request.change;
-    if !change.read.is_empty() || !change.write.is_empty() {
-        // A refusal can reveal whether a name exists, as that of `PutBucketPolicy` can.
-        call.require(&bucket, "s3:PutBucketPolicy", None)?;
+    let grants = !change.read.is_empty() || !change.write.is_empty();
+    if grants && !(who.decide(bucket.scope(), "s3:PutBucketPolicy", &arn)).is_allowed() {
+        // A plan reveals whether a name exists, as `PutBucketPolicy` does. So let that request
+        // refuse the caller at once. No policy fits its precondition, so it cannot change anything.
+        let refused = Step {
+            method: Method::PUT,
+            query: &[("policy", "")],
+            headers: &[(OLD_POLICY, "none")],
+            ..Step::default()
+        };
+        steps.s3(refused).await?;
     }
 
     let planner = Planner {
@@ -170,15 +179,19 @@ impl Planner<'_> {
         self.directory.user(&self.bucket.acl.owner, name)
     }
 
+    fn sees(&self, action: &str) -> bool {
+        self.who.sees(&Subject::new(self.name, self.bucket), action)
+    }
+
     /// Returns the grantee as a caller, if the caller of the plan may see its permissions.
     fn visible(&self, grantee: &Grantee) -> Option<Caller> {
         let subject = Subject::new(self.name, self.bucket);
         match grantee {
             Grantee::Public => Some(Caller::Anonymous),
-            Grantee::User(name) => self.user(name).filter(|_| subject.shows_users(self.who)),
+            Grantee::User(name) => self.user(name).filter(|_| self.who.sees_users(&subject)),
             Grantee::Account(name) => {
                 let account = Caller::Account(name.clone());
-                subject.shows_accounts(self.who).then_some(account)
+                self.who.sees_accounts(&subject).then_some(account)
             }
             Grantee::Named(_) => None,
         }
@@ -265,7 +278,7 @@ impl Planner<'_> {
         let ownership = self.bucket.ownership;
         if !change.write.is_empty()
             && ownership.is_some_and(|ownership| ownership != Ownership::BucketOwnerEnforced)
-            && Subject::new(bucket, self.bucket).shows(self.who, "s3:GetBucketOwnershipControls")
+            && self.sees("s3:GetBucketOwnershipControls")
         {
             warnings.push(format!(
                 "the ownership controls of {bucket} let writers own their objects, also after \
@@ -284,9 +297,9 @@ impl Planner<'_> {
         let public = public_in(after);
         let block = after.rules().public_access;
         let flags = block.flags().into_iter().filter(|(_, is_set)| *is_set);
-        let shows_block =
-            Subject::new(self.name, self.bucket).shows(self.who, "s3:GetBucketPublicAccessBlock");
+        let shows_block = self.sees("s3:GetBucketPublicAccessBlock");
 
+        let has_acls = after.ownership != Some(Ownership::BucketOwnerEnforced);
         let is_given =
             |grantee: &Grantee| change.read.contains(grantee) || change.write.contains(grantee);
         let removed = change.remove.iter().filter(|grantee| !is_given(grantee));
@@ -297,10 +310,10 @@ impl Planner<'_> {
                 .filter(|text| shows_block && *text != public),
             public,
             block: shows_block.then(|| flags.map(|(name, _)| name.into()).collect()),
-            is_blocked: block == PublicAccess::BLOCKED,
-            can_publish: !block.block_policy && !block.restrict,
-            has_public_acls: !block.ignore_acls
-                && after.ownership != Some(Ownership::BucketOwnerEnforced),
+            is_blocked: shows_block.then_some(block == PublicAccess::BLOCKED),
+            can_publish: shows_block.then_some(!block.block_policy && !block.restrict),
+            has_public_acls: (shows_block && self.sees("s3:GetBucketOwnershipControls"))
+                .then_some(!block.ignore_acls && has_acls),
             remaining: removed
                 .filter_map(|grantee| self.remaining(grantee, after))
                 .collect(),
@@ -396,14 +409,9 @@ fn without_block(bucket: &Bucket) -> Bucket {
     }
 }
 
-/// Returns a hash of the settings that decide about access.
+/// Identifies the state of a bucket's settings by their last change. A hash of the settings would
+/// reveal those that the caller may not read, because they have few possible values.
 fn fingerprint(bucket: &Bucket) -> String {
-    let settings = json!([
-        bucket.created_ms,
-        bucket.policy,
-        bucket.acl,
-        bucket.public_access,
-        bucket.ownership
-    ]);
-    digest(Some(&settings.to_string()))
+    let changed_at = bucket.changed_at.unwrap_or_default();
+    format!("{}-{}", bucket.created_ms, changed_at.0)
 }

@@ -1,5 +1,6 @@
 //! Plans and applies a change of the permissions that a user, group or role has for buckets.
 
+use admin_api::buckets::summary::Reach;
 use domain::BucketName;
 use iam::access::grants::{BUCKETS, permissions_in, statements_in};
 use s3_wire::error::{Code, Result};
@@ -8,9 +9,8 @@ use s3_wire::query::decode;
 use s3_wire::xml::Element;
 
 use super::holder_plan::{self, title};
-use crate::model::{ListRequest, Listed};
-use crate::service::AdminCaller;
-use crate::service::plans::steps::Steps;
+use crate::service::plans::steps::{Step, Steps};
+use crate::subject::Subject;
 
 /// Maximum number of new folders that are compared with the names of objects. Each takes a lookup.
 const MAX_LOOKUPS: usize = 20;
@@ -91,26 +91,26 @@ async fn is_object(steps: &Steps<'_>, name: &str) -> Result<bool> {
     let Ok(bucket) = BucketName::parse(bucket) else {
         return Ok(false);
     };
-    let store = steps.call.store();
-    let Some(settings) = store.bucket_if_any(&bucket).await? else {
+
+    // Leave out a step that could only fail, because the trace would show it as a failed request.
+    let Some(settings) = steps.call.store().bucket_if_any(&bucket).await? else {
         return Ok(false);
     };
-    let who = AdminCaller::of_request(steps.call)?;
-    let arn = format!("arn:aws:s3:::{bucket}");
-    let scope = settings.scope();
-    if !who.decide(scope, "s3:ListBucket", &arn).is_allowed() {
+    let subject = Subject::new(bucket.as_str(), &settings);
+    if subject.reach(&steps.call.caller, "s3:ListBucket", key) == Reach::None {
         return Ok(false);
     }
 
-    let first = ListRequest {
-        what: Listed::Current,
-        prefix: key.into(),
-        delimiter: Vec::new(),
-        after: Vec::new(),
-        after_place: None,
-        limit: 1,
+    let first = Step {
+        bucket: Some(&bucket),
+        query: &[("prefix", key), ("max-keys", "1"), ("encoding-type", "url")],
+        ..Step::default()
     };
-    let page = store.browse(&bucket, &first).await?;
-    let found = page.entries.first();
-    Ok(found.is_some_and(|entry| entry.name() == key.as_bytes()))
+    // The answer only adds a warning, so a refused list does not stop the plan.
+    let Ok(list) = steps.s3(first).await else {
+        return Ok(false);
+    };
+    let root = Element::parse(&list.body, "ListBucketResult")?;
+    let found = root.child("Contents")?.map(|entry| entry.required("Key"));
+    Ok(found.transpose()?.map(decode).as_deref() == Some(key.as_bytes()))
 }

@@ -5,8 +5,8 @@ use iam::access::policy::{Policy, is_managed_public};
 use serde_json::{Value, json};
 
 use super::statements::{for_public, values};
-use crate::diagnostics::summary::Subject;
 use crate::model::Bucket;
+use crate::subject::Subject;
 
 /// Lets everybody read the keys that begin with `prefix`, in addition to what is public already.
 pub(super) fn publish(statements: &mut Vec<Value>, bucket: &str, prefix: &str) {

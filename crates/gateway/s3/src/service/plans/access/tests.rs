@@ -13,8 +13,8 @@ use super::bucket_plan::Draft;
 use super::holder_plan;
 use super::statements::{for_name, for_place, for_public};
 use super::writes::Write;
-use crate::diagnostics::summary::Subject;
 use crate::model::Bucket;
+use crate::subject::Subject;
 
 /// A store in which the first user `sam` was removed at revision 7.
 struct RemovedSam;

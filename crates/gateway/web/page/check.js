@@ -4,12 +4,14 @@ import { area, linesOf, submitted, suggesting } from './controls.js';
 import { field } from './dialog.js';
 import { call } from './iam.js';
 import { text } from './requests.js';
-import { READ, split, WRITE } from './rights.js';
+import { split } from './rights.js';
 import { attempt } from './state.js';
 import { sentence } from './text.js';
 import { prose } from './widgets.js';
 
 /** @typedef {import('./iam.js').Holder} Holder */
+
+const COMMON_ACTIONS = ['s3:GetObject', 's3:GetObjectVersion', 's3:ListBucket', 's3:PutObject', 's3:DeleteObject'];
 
 /**
  * Returns a function that draws the form. Its result is forgotten when the page is loaded again after a change.
@@ -30,7 +32,7 @@ export function checkForm(holder) {
   };
   return () => html`<form @submit=${submit}>
     <h2>Check a permission</h2>
-    ${suggesting('action', 'Action', [...READ, ...WRITE])}
+    ${suggesting('action', 'Action', COMMON_ACTIONS)}
     ${field('resource', 'Bucket, file or ARN', { example: 'logs/today.txt' })}
     ${area('context', 'Values for conditions, one per line', { example: 'aws:SourceIp=10.0.0.7', rows: 1 })}
     <p class="buttons"><button ?disabled=${check.isBusy}>Check</button></p>

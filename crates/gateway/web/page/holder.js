@@ -1,12 +1,11 @@
 // The page of a user, group or role. It leaves out what the caller's policies do not allow to list.
 import { html, nothing } from './view.js';
-import { caller } from './caller.js';
+import { isSelf } from './caller.js';
 import { checkForm } from './check.js';
 import { address, askToChange, button, linkTo, progress, row, section, showMore, suggesting } from './controls.js';
 import { ask } from './dialog.js';
 import { accessFor, effectiveView, readAccess } from './effective.js';
 import {
-  all,
   attached,
   call,
   DISABLED,
@@ -16,8 +15,8 @@ import {
   inlineNames,
   keysOf,
   named,
+  removeHolder,
   setInline,
-  statusOf,
 } from './iam.js';
 import { command, iamCommand } from './names.js';
 import { bucketsView, indented, policiesView } from './policies.js';
@@ -68,7 +67,7 @@ export async function load(holder) {
       <p class="several">
         ${kind === 'User' && inline ? switchButton(holder, isDisabled) : nothing}
         ${kind === 'Group' ? nothing : html`<button @click=${() => revoke(holder)}>Revoke sessions</button>`}
-        ${kind === 'Role' ? nothing : html`<button class="risk" @click=${() => askToRemove(holder, emptying())}>Remove ${name}</button>`}</p>
+        ${kind === 'Role' || isSelf(holder) ? nothing : html`<button class="risk" @click=${() => askToRemove(holder, emptying())}>Remove ${name}</button>`}</p>
     </header>
     ${isDisabled ? html`<p class="banner">This user is disabled. All its requests are refused, whatever its permissions are.</p>` : nothing}
     <div class="browser">
@@ -146,7 +145,7 @@ const trustView = role => html`<section><header><h2>Who can assume it</h2></head
 
 /** @type {(user: Holder, isDisabled: boolean) => unknown} Whoever disabled their own user would be locked out. */
 function switchButton(user, isDisabled) {
-  if (caller().self?.toLowerCase() === user.name.toLowerCase()) return nothing;
+  if (isSelf(user)) return nothing;
   const verb = isDisabled ? 'Enable' : 'Disable';
   const open = () =>
     askToChange({
@@ -189,37 +188,7 @@ const askToRemove = (holder, emptying) =>
         ? command('kvfs user remove', holder.name)
         : [...emptying, iamCommand('DeleteGroup', named(holder))],
     run: async () => {
-      await remove(holder);
+      await removeHolder(holder);
       location.assign(address(holder.kind));
     },
   });
-
-/**
- * Removes a user or group. IAM requires that it has nothing left.
- * @param {Holder} holder
- */
-async function remove(holder) {
-  const { kind, name } = holder;
-  const own = named(holder);
-  // Try it first, so that a caller who may not remove it takes nothing away.
-  try {
-    await call(`Delete${kind}`, own);
-    return;
-  } catch (error) {
-    if (statusOf(error) !== 409) throw error;
-  }
-
-  // Keys and members go first. Otherwise, they could act between the removal of a Deny and of an Allow.
-  for (const key of kind === 'User' ? await keysOf(name) : []) {
-    await call('DeleteAccessKey', { ...own, AccessKeyId: text(key, 'AccessKeyId') });
-  }
-  const other = `${otherKind(holder)}Name`;
-  for (const item of await all(...membershipList(holder))) {
-    await call('RemoveUserFromGroup', { ...own, [other]: text(item, other) });
-  }
-  for (const policy of await inlineNames(holder)) await setInline(holder, policy);
-  for (const policy of await attached(holder)) {
-    await call(`Detach${kind}Policy`, { ...own, PolicyArn: text(policy, 'PolicyArn') });
-  }
-  await call(`Delete${kind}`, own);
-}

@@ -4,7 +4,7 @@ import { failure, get, send } from './api.js';
 import { area, linesOf } from './controls.js';
 import { redraw } from './dialog.js';
 import { visible } from './names.js';
-import { spelled, split } from './rights.js';
+import { split } from './rights.js';
 import { inputOf, when } from './widgets.js';
 
 /** A name is looked up when the typing has rested for so many ms. */
@@ -20,7 +20,7 @@ const MOST_LOOKUPS = 20;
  */
 export async function missingBuckets(places, existing) {
   const known = new Set(['', ...existing]);
-  const names = [...new Set([...places].map(it => split(spelled(it))[0]))].filter(it => !known.has(it));
+  const names = [...new Set([...places].map(it => split(it.replace(/^s3:\/\//, ''))[0]))].filter(it => !known.has(it));
   const found = await Promise.all(
     names.slice(0, MOST_LOOKUPS).map(name =>
       send('HEAD', name, '').then(

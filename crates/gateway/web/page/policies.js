@@ -1,5 +1,6 @@
 // The rights of a user, group or role: for buckets, by attached policies, and by inline policies.
 import { html } from './view.js';
+import { askToApply } from './access-plan.js';
 import { area, askToChange, button, progress, row, section } from './controls.js';
 import { ask, field } from './dialog.js';
 import { remarkOn } from './effective.js';
@@ -7,7 +8,7 @@ import { all, call, documentIn, inline, inlineNames, named, setInline } from './
 import { command, iamCommand, visible } from './names.js';
 import { PlaceFields } from './places.js';
 import { text } from './requests.js';
-import { BUCKETS, changeRights, placeOf, spelled } from './rights.js';
+import { BUCKETS, PERMISSIONS } from './rights.js';
 import { attempt } from './state.js';
 
 /** @typedef {import('./iam.js').Holder} Holder */
@@ -28,25 +29,26 @@ const EXAMPLE = JSON.stringify({
 export function bucketsView(holder, access, rights) {
   /** @param {string} place */
   const remove = place =>
-    askToChange({
+    askToApply({
+      subject: PERMISSIONS,
       title: `Take ${place} away from ${holder.name}?`,
-      body: html`<p>Permissions from groups and other policies stay.</p>`,
+      body: () => html`<p>Permissions from groups and other policies stay.</p>`,
       action: 'Remove the permission',
       command:
         holder.kind === 'User'
           ? command('kvfs user detach', holder.name, '--bucket', place)
           : inlineCommand(holder, BUCKETS),
-      run: () => changeRights(holder, present => present.delete(place)),
+      change: () => ({ ...holder, remove: [place] }),
     });
   return section({
     title: 'Buckets and folders',
     buttons: [button('Add a permission', '', () => setRight(holder, rights))],
     rows:
       rights &&
-      [...rights].map(([place, right]) =>
+      [...rights].map(([place, { right, isEdited }]) =>
         row(
           html`<strong>${visible(place)}</strong>`,
-          RIGHTS[right] + remarkOn(access, holder, place, right),
+          RIGHTS[right] + (isEdited ? ` (edited in the policy ${BUCKETS})` : remarkOn(access, holder, place, right)),
           button('Change', place, () => setRight(holder, rights, place, right)),
           button('Remove', place, () => remove(place)),
         ),
@@ -110,7 +112,9 @@ export const inlineCommand = (holder, PolicyName) =>
  */
 function setRight(holder, present, place, right = 'read') {
   const places = place ? undefined : new PlaceFields();
-  askToChange({
+  askToApply({
+    subject: PERMISSIONS,
+    initial: { right },
     title: place ? `Change the permission for ${place}` : `Add a permission for ${holder.name}`,
     body: () => html`${places?.one('place', 'Bucket or folder', 'logs, or home/ann/')}
     <label class="field"><span>Right</span><select name="right">${Object.entries(RIGHTS).map(
@@ -119,18 +123,18 @@ function setRight(holder, present, place, right = 'read') {
     action: 'Save',
     command: fields => {
       if (holder.kind !== 'User') return inlineCommand(holder, BUCKETS);
-      const chosen = place ?? (spelled(fields.place) || 'BUCKET');
+      const chosen = place ?? (fields.place.trim() || 'BUCKET');
       // `user add` never lowers a permission.
-      const lowers = fields.right === 'read' && present?.get(chosen) === 'write';
+      const lowers = fields.right === 'read' && (present?.get(chosen) ?? present?.get(`${chosen}/`))?.right === 'write';
       return [
         lowers && command('kvfs user detach', holder.name, '--bucket', chosen),
         command('kvfs user add', holder.name, `--${fields.right}`, chosen),
       ];
     },
-    run: fields =>
-      changeRights(holder, rights => {
-        rights.set(place ?? placeOf(fields.place), /** @type {Right} */ (fields.right));
-      }),
+    change: fields => {
+      const chosen = place ?? fields.place?.trim();
+      return chosen ? { ...holder, mode: 'set', grant: { [chosen]: fields.right } } : undefined;
+    },
   });
 }
 
@@ -195,7 +199,7 @@ const addInline = holder =>
       if ((await inlineNames(holder)).includes(name)) {
         throw new Error(`There is a policy with the name “${name}” already. Choose another name.`);
       }
-      await setInline(holder, name, fields.policy);
+      await setInline(holder, name, fields.policy, '');
     },
   });
 
@@ -210,11 +214,7 @@ async function editInline(holder, name) {
     body: editor(seen),
     action: 'Save',
     command: inlineCommand(holder, name),
-    run: async fields => {
-      if ((await inline(holder, name)) !== seen) {
-        throw new Error('Somebody has changed this policy. Nothing was saved. Cancel, and edit it again.');
-      }
-      await setInline(holder, name, fields.policy);
-    },
+    isEdit: true,
+    run: fields => setInline(holder, name, fields.policy, seen),
   });
 }

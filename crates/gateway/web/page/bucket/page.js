@@ -20,7 +20,7 @@ export async function open(visit) {
   const tabs = [
     { name: '', title: 'Files', module: files, prefix },
     ...(hasHistory ? [{ name: 'history', title: 'History', module: history, prefix }] : []),
-    { name: 'access', title: 'Access', module: permissions, prefix: '' },
+    { name: 'access', title: 'Access', module: permissions, prefix },
     { name: 'settings', title: 'Settings', module: settings, prefix: '' },
   ];
   const tab = tabs.find(it => it.name === visit.tab) ?? tabs[0];
@@ -39,7 +39,7 @@ export async function open(visit) {
     );
   const view = () => html`<nav class="path" aria-label="Path"><a href="#/buckets">Buckets</a>
       ${names.slice(0, -1).map((name, nth) => html`<a href=${above(nth)}>${named(name || '(no name)')}</a>`)}
-      <h1>${named(names.at(-1) || '(no name)')}</h1><span class="badges">${badges(summary)}</span></nav>
+      <h1>${named(names.at(-1) || '(no name)')}</h1><span class="badges">${badges(summary, tab.prefix)}</span></nav>
     <nav class="tabs" aria-label="Bucket">${tabs.map(
       it => html`<a href=${addressOf(bucket, it.prefix, it.name)}
       aria-current=${it === tab ? 'true' : nothing}>${it.title}</a>`,

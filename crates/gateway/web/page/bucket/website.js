@@ -38,16 +38,20 @@ export async function load(place) {
           flag('--index', it.index),
           it.error ? flag('--error', it.error) : '--error=',
         ),
-      run: async it => {
-        const routing = (await readSetting(bucket, '', 'website'))?.querySelector('RoutingRules');
+      isEdit: index !== undefined,
+      run: async (it, changed) => {
+        const current = await readSetting(bucket, '', 'website');
+        /** @param {string} name */
+        const kept = name => [...(current?.querySelectorAll(`:scope > ${name}`) ?? [])].map(sourceOf).join('');
+        const page = it.error && tag('ErrorDocument', [tag('Key', it.error.replace(/^\//, ''))]);
         await writeSetting(
           bucket,
           '',
           'website',
           tag('WebsiteConfiguration', [
-            tag('IndexDocument', [tag('Suffix', it.index)]),
-            it.error && tag('ErrorDocument', [tag('Key', it.error.replace(/^\//, ''))]),
-            routing ? sourceOf(routing) : '',
+            (!changed.has('index') && kept('IndexDocument')) || tag('IndexDocument', [tag('Suffix', it.index)]),
+            changed.has('error') ? page : kept('ErrorDocument'),
+            kept('RoutingRules'),
           ]),
         );
       },

@@ -17,14 +17,14 @@ const groups = {
   all: ['Everything', ['']],
   nodes: ['Disks', ['node-']],
   data: ['Data and repairs', ['data-', 'deletes-', 'repairs-', 'metadata-']],
-  coordinators: ['Servers', ['leader-', 'coordinator-', 'cluster-']],
+  coordinators: ['Servers', ['server-', 'leader-', 'coordinator-', 'cluster-']],
   buckets: ['Buckets', ['bucket-']],
   keys: ['Keys', ['key-']],
   settings: ['Users and settings', ['identity-', 'setting-', 'changed']],
 };
 
 /** Kinds that say that something is missing. */
-const RISKS = ['node-down', 'node-lost', 'data-reduced', 'deletes-held', 'metadata-outdated'];
+const RISKS = ['server-down', 'node-down', 'node-lost', 'data-reduced', 'deletes-held', 'metadata-outdated'];
 
 const ask = (after, limit = PAGE) => admin('GET', `events?limit=${limit}&after=${after}`);
 
@@ -92,10 +92,10 @@ function view(page) {
   return html`<header class="head">
       <h1>What has happened</h1>
       <div class="tools">
-        <label><span class="hidden">Kind</span><select @change=${event => choose(chosen, 'group', event)}>${
+        <label><span class="hidden">Kind</span><select name="kind" @change=${event => choose(chosen, 'group', event)}>${
           Object.entries(groups).map(([name, [text]]) =>
             html`<option value=${name} ?selected=${name === chosen.group}>${text}</option>`)}</select></label>
-        <label><span class="hidden">Find a disk, bucket or key</span><input type="search" placeholder="Find a name"
+        <label><span class="hidden">Find a disk, bucket or key</span><input type="search" name="search" placeholder="Find a name"
           .value=${chosen.text} @input=${event => choose(chosen, 'text', event)}></label>
       </div>
     </header>

@@ -1,7 +1,7 @@
 // Turns events into rows that say who did what, and where.
 //
 // The store records a change, and a moment later the gateway records the request with its author. No id links the two,
-// so a request takes the oldest recent change of its kind and subject. Who, what and where always come from the request.
+// so a request takes the oldest recent change of its kind and subject. Who, what and where come from the request.
 import { diskName } from './node.js';
 import { size, span } from './text.js';
 
@@ -20,13 +20,23 @@ const EFFECTS = [
   [/Bucket|PublicAccess|ObjectLock|_bucket_policy/, /^bucket-changed[^:]*$/],
   [/AccessKey|_key$/, /^key-/],
   [/^[A-Z]|_account$/, /^identity-/],
-  [/_node$|_class$/, /^node-(?!down|up|returned|lost)/],
+  [/^lose_node$/, /^node-lost/],
+  [/_node$|_class$/, /^node-(?!down|up|returned|lost|named)/],
   [/_repairs$/, /^repairs-/],
   [/secret|limit|redundancy|issuer|target|named_keys/, /^setting-/],
 ];
 
 /** @type {Record<string, string>} */
-const PAST = { put: 'Set', set: 'Set', run: 'Ran', stop: 'Stopped', lose: 'Gave up', tag: 'Tagged', untag: 'Untagged' };
+const PAST = {
+  put: 'Set',
+  set: 'Set',
+  run: 'Ran',
+  stop: 'Stopped',
+  keep: 'Kept',
+  lose: 'Gave up',
+  tag: 'Tagged',
+  untag: 'Untagged',
+};
 
 /** @param {Admin.EventInfo[]} events Oldest first, like the result. */
 export function rowsOf(events) {
@@ -56,7 +66,8 @@ export function rowsOf(events) {
     );
     const detail = change?.text.match(/: .*/s)?.[0] ?? '';
     const facts = { who, key, text: inWords(action) + detail, where: detail ? diskName(names[0]) : subjects };
-    if (change) Object.assign(change, facts);
+    // The event of a disk already says what has happened to it, and more exactly than the name of the request.
+    if (change) Object.assign(change, change.kind.startsWith('node-') ? { who, key } : facts);
     else rows.push({ ...event, ...facts });
   }
   return rows;

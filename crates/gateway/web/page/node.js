@@ -22,6 +22,9 @@ export function diskId(address) {
   return parts ? { server: parts[2], slot: Number(parts[1]) } : undefined;
 }
 
+/** @type {(server: string, slot: number) => string} The inverse of `diskId`. */
+export const addressOf = (server, slot) => `${slot}.${server}.kvfs:9002`;
+
 /**
  * Returns a name such as `a:/mnt/d2` for the address of a disk. Any other text stays as it is.
  * @param {string} address
@@ -40,6 +43,12 @@ export const hasNewDisk = node => ['empty', 'new'].includes(node.directory);
 /** Returns whether a node answers with the disk of another node, or with an older state of its own. */
 export const hasOtherDisk = node => node.directory === 'other';
 
+/** Returns the status's warning with this code about a node, if there is one. */
+export const warningOf = (node, code) => state.status?.warnings?.find(it => it.code === code && it.subject === node.addr);
+
+/** Returns whether a node accepts no new data. Its file system still has a reserve then. */
+export const isFull = node => Boolean(warningOf(node, 'node-full'));
+
 /** Returns the state of a node in a few words. */
 export function stateOf(node) {
   if (node.mount?.condition === 'detached') return 'detached';
@@ -48,7 +57,8 @@ export function stateOf(node) {
   if (node.lost) return 'lost';
   if (node.health === 'Down') return 'down';
   if (node.health === 'Suspect') return 'does not respond';
-  return node.state === 'Draining' ? 'draining' : 'up';
+  if (node.state === 'Draining') return 'draining';
+  return isFull(node) ? 'full' : 'up';
 }
 
 /** Returns the part of the disk that is used, from 0 to 1. */
@@ -61,10 +71,4 @@ export const bar = node => html`<span class="fill" aria-hidden="true">
 export function summary(nodes) {
   const up = nodes.filter(node => !isAway(node)).length;
   return up === nodes.length ? `${count(up, 'disk is', 'disks are')} up` : `${up} of ${nodes.length} disks are up`;
-}
-
-/** Returns whether all nodes are in one directory of this machine, as with `kvfs up`. */
-export function areOnOneDisk(nodes) {
-  const isLocal = ({ addr }) => !addr.includes(':') || /^(127\.|localhost:)/.test(addr);
-  return nodes.every(isLocal) && new Set(nodes.map(node => node.total_bytes).filter(Boolean)).size === 1;
 }

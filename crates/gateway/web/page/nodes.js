@@ -1,21 +1,25 @@
 // The data nodes. Each action shows what it will do before it does it.
 import { html, nothing } from './view.js';
+import { get } from './api.js';
 import { may } from './caller.js';
 import { ask, field } from './dialog.js';
+import { copies, planCopies, preview, warnings, withCost } from './disk-preview.js';
+import * as removal from './disk-removal.js';
 import { command, flag } from './names.js';
-import { bar, byDomain, hasNewDisk, hasOtherDisk, isAway, stateOf, summary } from './node.js';
+import { bar, byDomain, hasNewDisk, hasOtherDisk, isAway, isFull, stateOf, summary, warningOf } from './node.js';
 import * as repair from './repair.js';
 import { admin } from './requests.js';
 import * as servers from './servers.js';
 import { state } from './state.js';
 import { count, number, sentence, size } from './text.js';
-import { lookOf, prose } from './widgets.js';
+import { lookOf, prose, quiet, whole } from './widgets.js';
 
 export async function open({ parts }) {
   const [addr] = parts;
-  if (!state.status) await refresh();
-  let known = await servers.list(state.status.nodes).catch(() => []);
-  const follow = async () => { known = await servers.list(state.status.nodes); };
+  let known = [];
+  const follow = async () => { known = await servers.list(state.status?.nodes ?? []); };
+  // The page opens during an outage too. The frame then shows the problem, and `follow` tries again.
+  await (state.status ? follow() : refresh().then(follow)).catch(() => {});
   // The row exists once the page is drawn.
   if (addr) setTimeout(() => document.querySelector('.list .chosen')?.scrollIntoView({ block: 'center' }));
   return { view: () => view(known, addr), follow };
@@ -23,87 +27,36 @@ export async function open({ parts }) {
 
 const diskCommand = (verb, { addr, disk }, ...more) => command(disk ? 'kvfs disk' : 'kvfs node', verb, disk ?? addr, more.flat());
 
-/**
- * Returns the command that removes a disk. The last disk of a server is removed together with that server.
- * @param {{ addr: string, disk?: string }} node
- */
-function removeCommand(node) {
-  const server = node.disk?.split(':')[0];
-  const own = state.status.nodes.filter(other => other.disk?.startsWith(`${server}:`));
-  return own.length === 1 ? command('kvfs cluster remove', server) : diskCommand('remove', node);
-}
-
 const refresh = async () => {
   state.status = await admin('GET', 'status');
 };
 
-/** Returns what repairs would do after a change of the nodes, as text and a table. */
-function describe(effect, plan) {
-  const rows = plan.nodes.filter(node => node.copies > 0).map(node => html`<tr>
-    <td>to ${state.status.nodes.find(it => it.addr === node.addr)?.disk ?? node.addr}</td>
-    <td class="number">${count(node.copies, 'file')}</td>
-    <td class="number">${size(node.copy_bytes)}</td>
-  </tr>`);
-  const isIdle = plan.copies + plan.waiting === 0;
-  return html`<p>${effect}</p>
-    ${rows.length ? html`<table class="plan">
-      <caption>${size(plan.copy_bytes)} will be copied:</caption><tbody>${rows}</tbody></table>` : nothing}
-    ${isIdle ? html`<p>Nothing has to be copied.</p>` : nothing}
-    ${plan.waiting ? html`<p class="risk">${count(plan.waiting, 'chunk')} will lack a copy or shard, because
-      there are too few disks. Add a disk first.</p>` : nothing}
-    ${plan.unreadable ? html`<p class="risk">${count(plan.unreadable, 'chunk')} could not be read any
-      longer.</p>` : nothing}`;
-}
-
-/** Opens the preview of a change: what it does in general, and what that means here. */
-async function preview({ title, whatIf, effect, action, command, run }) {
-  ask({ title, body: html`<p class="soft">Computing what will happen…</p>` });
-  try {
-    const plan = await admin('POST', 'repair/plan', whatIf);
-    ask({
-      title,
-      body: describe(effect, plan),
-      action: plan.copies ? `${action}: copy ${size(plan.copy_bytes)}` : action,
-      command,
-      run: () => run().then(refresh),
-    });
-  } catch (error) {
-    ask({ title, body: html`<p class="risk">${error.message}</p>` });
-  }
-}
-
-const drain = ({ addr, disk }) => preview({
-  title: `Drain ${disk ?? addr}?`,
-  whatIf: { drain: [addr] },
-  effect: `Everything on this disk moves to the others. Clients can read and write all the time. After that, you can
-    remove the disk.`,
-  action: `Drain ${disk ?? addr}`,
-  command: diskCommand('drain', { addr, disk }),
-  run: () => admin('POST', 'dns/drain', { addr, drain: true }).catch(error => {
-    if (error.code !== 'stripes-too-wide' || !disk) throw error;
-    explainConversion({ addr, disk });
-  }),
+const drain = ({ addr, disk }) => preview(`Drain ${disk ?? addr}?`, async signal => {
+  const plan = await get('drain', { addr }, signal);
+  const moves = await planCopies({ drain: [addr] }, signal);
+  return {
+    body: html`${warnings(plan.warnings)}
+      <p>The objects on this disk move to the other disks. Clients can read and write all the time. The disk stays in the
+        store until you remove it.</p>${copies(moves)}`,
+    action: withCost(`Drain ${disk ?? addr}`, moves),
+    isDanger: plan.warnings.length > 0,
+    command: diskCommand('drain', { addr, disk }),
+    run: () => admin('POST', 'drain', { addr }).then(refresh, error => {
+      if (error.code !== 'stripes-too-wide' || !disk) throw error;
+      throw new Error(`${error.message} Or choose Remove, which offers to convert the objects.`);
+    }),
+  };
 });
 
-/**
- * Explains that the objects need a narrower erasure code before a disk can leave, and shows the command for that.
- * @param {{ addr: string, disk: string }} node
- */
-const explainConversion = node => ask({
-  title: `${node.disk} is needed for the erasure code`,
-  body: html`<p>Some objects have more shards than disks would remain, so the drain has not begun. Add another disk
-    first, or run the command below. It shows how the objects can be converted to fit on fewer disks.</p>`,
-  command: removeCommand(node),
-});
-
-const lose = ({ addr, disk }) => preview({
-  title: `Continue without ${disk ?? addr}?`,
-  whatIf: { lose: [addr] },
-  effect: `Choose this if the disk will be offline for a long time. The store rebuilds its copies on the other disks now. If
-    the disk returns with its data, its copies are used again.`,
-  action: `Continue without ${disk ?? addr}`,
-  command: diskCommand('lose', { addr, disk }),
-  run: () => admin('POST', 'dns/lose', { addr }),
+const lose = ({ addr, disk }) => preview(`Continue without ${disk ?? addr}?`, async signal => {
+  const moves = await planCopies({ lose: [addr] }, signal);
+  return {
+    body: html`<p>Choose this if the disk will be offline for a long time. The store rebuilds its copies on the other
+      disks now. If the disk returns with its data, its copies are used again.</p>${copies(moves)}`,
+    action: withCost(`Continue without ${disk ?? addr}`, moves),
+    command: diskCommand('lose', { addr, disk }),
+    run: () => admin('POST', 'dns/lose', { addr }).then(refresh),
+  };
 });
 
 const reuse = ({ addr, disk }) => ask({
@@ -205,13 +158,19 @@ async function replace(node) {
   await refresh();
 }
 
-const remove = ({ addr, disk }) => ask({
-  title: `Remove ${disk ?? addr}?`,
-  body: html`<p>The disk is empty. The store forgets it, and you can take it out of service.</p>`,
-  action: `Remove ${disk ?? addr}`,
-  command: removeCommand({ addr, disk }),
-  run: () => admin('DELETE', `dns?addr=${encodeURIComponent(addr)}`).then(refresh),
-});
+const remove = node => removal.remove({ addr: node.addr }, node.disk ?? node.addr, diskCommand('remove', node));
+
+/** Returns the button in the heading of a server. */
+function serverButton(name) {
+  const run = () => removal.remove({ server: name }, name, command('kvfs cluster remove', name));
+  return may('operate') && !removal.isRemoving(name) ? quiet('Remove the server', run, `Remove the server ${name}`) : nothing;
+}
+
+/** Returns the weight in the dialog. The store checks its range, but only of numbers that have 32 bits. */
+function weightIn({ weight }) {
+  if (whole(weight) >= 2 ** 32) throw new Error(`“${weight}” is too large for a weight.`);
+  return whole(weight);
+}
 
 const relabel = node => ask({
   title: `Labels of ${node.disk ?? node.addr}`,
@@ -223,8 +182,9 @@ const relabel = node => ask({
   action: 'Save',
   command: fields => diskCommand('relabel', node, ...Object.entries(fields).map(([name, value]) =>
     (value ? flag(`--${name}`, value) : `--${name}=`))),
-  run: async fields => {
-    const labels = { ...fields, weight: Number(fields.weight) };
+  run: async (fields, changed) => {
+    if (changed.size === 0) return;
+    const labels = Object.fromEntries([...changed].map(name => [name, name === 'weight' ? weightIn(fields) : fields[name]]));
     await admin('PUT', `dns/labels?addr=${encodeURIComponent(node.addr)}`, labels);
     await refresh();
   },
@@ -236,13 +196,14 @@ const add = () => ask({
     ${field('addr', 'Address', { example: 'dn4:8080' })}`,
   action: 'Show what will move',
   command: ({ addr }) => command('kvfs node add', addr || 'ADDRESS'),
-  run: ({ addr }) => preview({
-    title: `Add ${addr}?`,
-    whatIf: { add: [addr] },
-    effect: 'The disk gets its share of the data. Clients can read and write all the time.',
-    action: `Add ${addr}`,
-    command: command('kvfs node add', addr),
-    run: () => admin('POST', 'dns', { addr }),
+  run: ({ addr }) => preview(`Add ${addr}?`, async signal => {
+    const moves = await planCopies({ add: [addr] }, signal);
+    return {
+      body: html`<p>The disk gets its share of the data. Clients can read and write all the time.</p>${copies(moves)}`,
+      action: withCost(`Add ${addr}`, moves),
+      command: command('kvfs node add', addr),
+      run: () => admin('POST', 'dns', { addr }).then(refresh),
+    };
   }),
 });
 
@@ -272,6 +233,11 @@ function explain(node) {
   if (hasNewDisk(node)) {
     return 'The disk responds, but without its old data. Have you replaced it? Then use the new one.';
   }
+  const waits = warningOf(node, 'drain-waits');
+  if (node.has_only_garbage) {
+    return 'Only files of deleted objects are left. The store deletes them later, or at once if you remove the disk.';
+  }
+  if (waits && !isAway(node)) return sentence(waits.text);
   const parts = (node.problem ?? '').split('; ').filter(part => !part.includes('`kvfs node '));
   const problem = parts.join('; ') && sentence(parts.join('; '));
   const isSilent = (node.lost || node.health === 'Down') && !hasOtherDisk(node);
@@ -287,19 +253,20 @@ const actions = node => [
   node.mount && node.mount.swap !== 'data-directory' && !node.mount.hold && !isAway(node) && ['Detach', detach],
   hasOtherDisk(node) && ['Use the current disk', useOtherDisk],
   isAway(node) && !node.lost && ['Continue without it', lose],
-  node.copies === 0 && ['Remove', remove],
+  !removal.isRemoving(node.disk ?? node.addr) && ['Remove', remove],
   ['Labels', relabel],
 ].filter(Boolean);
 
 const button = (node, [name, run, kind = lookOf(name)]) => html`<button class=${kind} aria-label=${`${name} ${node.disk ?? node.addr}`}
   @click=${() => run(node)}>${name}</button>`;
 
-const room = node => html`${bar(node)}<span class="soft small">${size(node.free_bytes)} free</span>`;
+const room = node => html`${bar(node)}<span class="soft small">${
+  isFull(node) ? 'only its reserve is free' : `${size(node.free_bytes)} free`}</span>`;
 
 const row = (node, chosen) => html`<tr class=${node.addr === chosen ? 'chosen' : ''}>
   <td><strong>${node.disk ?? node.addr}</strong>
     ${explain(node) ? html`<span class="soft small note">${prose(explain(node))}</span>` : nothing}</td>
-  <td class=${isAway(node) ? 'risk' : ''}>${stateOf(node)}</td>
+  <td class=${isAway(node) || isFull(node) ? 'risk' : ''}>${stateOf(node)}</td>
   <td>${isAway(node) || !node.total_bytes ? nothing : room(node)}</td>
   <td class="number wide">${number(node.copies)}<span class="soft small note">${size(node.copy_bytes)}${
     hasNewDisk(node) && node.copies ? ', missing' : node.missing_bytes ? `, ${size(node.missing_bytes)} missing` : ''}</span></td>
@@ -307,25 +274,43 @@ const row = (node, chosen) => html`<tr class=${node.addr === chosen ? 'chosen' :
   <td class="actions">${may('operate') ? actions(node).map(action => button(node, action)) : nothing}</td>
 </tr>`;
 
+/** Returns the row of a disk that its server still has, although the store does not use it. */
+function unusedRow(node) {
+  const isOpen = !node.mount.hold && !node.mount.is_released && node.mount.swap !== 'data-directory';
+  const advice = isOpen ? 'To unmount it while the server runs, detach it first.' : '';
+  return html`<tr>
+    <td><strong>${node.disk}</strong><span class="soft small note">The store does not use this disk. Leave it out at the
+      next start of its server. ${advice}</span></td>
+    <td>${node.mount.condition === 'detached' ? 'detached' : 'not in the store'}</td><td></td>
+    <td class="wide"></td><td class="wide"></td>
+    <td class="actions">${may('operate') && isOpen ? button(node, ['Detach', detach]) : nothing}</td>
+  </tr>`;
+}
+
 function view(known, chosen) {
+  if (!state.status) return html`<div class="blank"><h1>Waiting for the state of the servers</h1></div>`;
   const hasServers = servers.areServers(state.status.nodes);
   const nodes = state.status.nodes.map(node => ({ ...node, mount: servers.mountOf(node, known) }));
-  const domains = (hasServers ? servers.byServer : byDomain)(nodes, known);
+  const domains = hasServers ? servers.byServer(nodes, known, serverButton) : byDomain(nodes);
   // Then the main button of the page is the one that uses the new disk.
   const isRepair = nodes.some(canUseNewDisk);
   const [addMore, addName] = hasServers ? [servers.add, 'Add a server'] : [add, 'Add a node'];
   const heading = name => html`<tr class="group"><th colspan="6" scope="rowgroup">${name}</th></tr>`;
   return html`<header class="head">
       <h1>${(hasServers ? servers.summary : summary)(state.status.nodes, known)}</h1>
-      <button class=${isRepair ? '' : 'main'} ?hidden=${!may('operate')} @click=${addMore}>${addName}</button>
+      ${may('operate') ? html`<div class="tools">
+        ${hasServers ? html`<button @click=${servers.addDisk}>Add a disk</button>` : nothing}
+        <button class=${isRepair ? '' : 'main'} @click=${addMore}>${addName}</button>
+      </div>` : nothing}
     </header>
-    ${repair.notice(state.status)}
+    ${repair.notice(state.status)}${removal.notices()}
     <table class="list stacked">
       <thead><tr>
         <th>Disk</th><th>State</th><th>Space</th><th class="number wide">Copies</th>
         <th class="wide">Class</th><th><span class="hidden">Actions</span></th>
       </tr></thead>
-      ${domains.map(([name, members]) => html`<tbody>
-        ${hasServers || domains.length > 1 ? heading(name) : nothing}${members.map(node => row(node, chosen))}</tbody>`)}
+      ${domains.map(([name, members, unused = []]) => html`<tbody>
+        ${hasServers || domains.length > 1 ? heading(name) : nothing}${members.map(node => row(node, chosen))}
+        ${unused.map(unusedRow)}</tbody>`)}
     </table>`;
 }

@@ -149,13 +149,14 @@ const check = () => attempt(control, async () => {
 });
 
 /** Returns the progress of a complete check. */
-function checkProgress({ state: step, read_bytes: read, all_bytes: all, failure }) {
+function checkProgress({ state: step, read_bytes: read, all_bytes: all, bad_files: bad, failure }) {
+  const found = bad ? ` It has found ${count(bad, 'missing or damaged file')}.` : '';
   switch (step) {
     case 'comparing': return 'Comparing the file lists…';
     case 'reading': return `Reading all files: ${size(read)} of ${size(all)}…`;
     case 'repairing': return 'Rebuilding missing copies…';
-    case 'done': return hasChecked ? 'The check has ended. The result is at the top of this page.' : '';
-    case 'failed': return hasChecked ? `The check was interrupted: ${failure}` : '';
+    case 'done': return hasChecked ? `The check has ended.${found} The state of the data is at the top of this page.` : '';
+    case 'failed': return hasChecked ? `${sentence(`the check was interrupted: ${failure}`)}${found}` : '';
     default: return '';
   }
 }

@@ -1,8 +1,8 @@
-// The servers of a store that runs `kvfs server`: their state, their disks, and the command that adds one.
+// The servers of a store that runs `kvfs server`: their state, their disks, and how to add either.
 import { html, nothing } from './view.js';
 import { get } from './api.js';
 import { ask } from './dialog.js';
-import { diskId, isAway } from './node.js';
+import { addressOf, diskId, isAway } from './node.js';
 import { count } from './text.js';
 import { copyable } from './widgets.js';
 
@@ -49,36 +49,42 @@ export function summary(nodes, servers) {
 }
 
 /**
- * Returns a heading and the disks for each server. Nodes that belong to no server come last.
+ * Returns a heading, the disks and the unused disks of each server. Nodes that belong to no server come last.
  * @param {Disk[]} nodes
  * @param {Server[]} servers
+ * @param {(name: string) => unknown} buttonOf
  */
-export function byServer(nodes, servers) {
+export function byServer(nodes, servers, buttonOf) {
   // The status and the list come from two requests, so each can have a server that the other lacks.
   const names = new Set([...servers.map(server => server.name), ...nodes.flatMap(node => serverOf(node) ?? [])]);
   const groups = [...names]
     .sort((a, b) => a.localeCompare(b, 'en', { numeric: true }))
     .map(name => {
       const disks = nodes.filter(node => serverOf(node) === name);
-      return [
-        heading(
-          name,
-          disks,
-          servers.find(it => it.name === name),
-        ),
-        disks,
-      ];
+      const server = servers.find(it => it.name === name);
+      return [heading(name, disks, server, buttonOf(name)), disks, server ? unusedDisks(server, disks) : []];
     });
   const others = nodes.filter(node => !serverOf(node));
   return others.length ? [...groups, ['Other nodes', others]] : groups;
 }
 
 /**
+ * Returns the disks that a server was started with, and that are not in the store. A removed disk is one of them.
+ * @param {Server} server
+ * @param {Disk[]} disks
+ */
+const unusedDisks = ({ name, mounts }, disks) =>
+  mounts
+    .filter(({ slot }) => slot > 0 && !disks.some(disk => diskId(disk.addr)?.slot === slot))
+    .map(mount => ({ addr: addressOf(name, mount.slot), disk: `${name}:${mount.path}`, mount }));
+
+/**
  * @param {string} name
  * @param {Disk[]} disks
- * @param {Server} [server]
+ * @param {Server | undefined} server
+ * @param {unknown} button
  */
-function heading(name, disks, server) {
+function heading(name, disks, server, button) {
   const domains = new Set(disks.map(disk => disk.domain).filter(domain => domain && domain !== name));
   const facts = [
     server?.address,
@@ -89,7 +95,7 @@ function heading(name, disks, server) {
   ];
   return html`<span class="server"><strong>${name}</strong>
     ${server ? html`<span class=${server.is_up ? '' : 'risk'}>${server.is_up ? 'up' : 'down'}</span>` : nothing}
-    ${facts.filter(Boolean).map(fact => html`<span>${fact}</span>`)}</span>`;
+    ${facts.filter(Boolean).map(fact => html`<span>${fact}</span>`)}${button}</span>`;
 }
 
 /**
@@ -101,6 +107,19 @@ function roleOf({ coordinator }) {
   if (coordinator.leader) return 'metadata leader';
   return coordinator.voter ? 'metadata voter' : 'metadata learner';
 }
+
+/** Explains how a server gets another disk, which only its machine can do. */
+export const addDisk = () =>
+  ask({
+    title: 'Add a disk',
+    body: html`<ol class="steps">
+        <li>Format the disk with ext4 or XFS, mount it, and let the server's user write to it.</li>
+        <li>Add its mount point to <code>KVFS_DISKS</code>, or to the arguments of <code>kvfs server</code>.</li>
+        <li>Restart that server. With three or more servers, first check that the others can manage without it:</li>
+      </ol>
+      ${copyable('kvfs cluster check --without SERVER --wait 10m')}
+      <p class="soft">The disk then appears on this page, and data moves to it by itself.</p>`,
+  });
 
 /** Shows the command that adds a server. The console never gets the cluster secret. */
 export async function add() {

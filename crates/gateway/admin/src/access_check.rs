@@ -166,7 +166,7 @@ impl AccessCheck {
         };
         let is_urgent = route.needs <= AdminPermission::Monitor || route.name == RECOVER.route.name;
         let verified = match parts.extensions.get::<StepOf>().cloned() {
-            Some(StepOf(who)) => Ok(who),
+            Some(StepOf(who)) => who.verify_again(is_urgent).await,
             None => AdminCaller::verify(&self.s3_service, &parts, &body, is_urgent).await,
         };
         let who = match verified {

@@ -1,8 +1,9 @@
 //! Sends the steps of a plan as admin requests of the plan's caller.
 //!
 //! Each step passes [`Audited`](crate::Audited) and [`AccessCheck`](crate::AccessCheck) like a
-//! request from the network. So it needs the permission of its own endpoint, has its own line in
-//! the audit log with the caller's key and address, and names the caller in the events.
+//! request from the network. So the caller's key must still be valid and have the permission of the
+//! step's endpoint. The step has its own line in the audit log with the caller's key and address,
+//! and names the caller in the events.
 
 use std::net::SocketAddr;
 

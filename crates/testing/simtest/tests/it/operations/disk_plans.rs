@@ -1,9 +1,9 @@
 //! The server's plans for draining and removing disks, and what the store reports about disks.
 
 use admin_api::diagnostics::EventInfo;
-use admin_api::endpoints::requests::{NodeDrain, WhichNode};
+use admin_api::endpoints::requests::{AccessKeySwitch, NodeDrain, WhichNode};
 use admin_api::endpoints::{
-    ADVANCE_REMOVAL, DRAIN_NODE, PLAN_REMOVAL, PLAN_REPAIRS, START_DRAIN, STATUS,
+    ADVANCE_REMOVAL, DRAIN_NODE, PLAN_REMOVAL, PLAN_REPAIRS, START_DRAIN, STATUS, SWITCH_ACCESS_KEY,
 };
 use admin_api::removal::{RemovalStep, RemovalTarget};
 use admin_api::repair::WhatIf;
@@ -11,6 +11,7 @@ use admin_api::{AdminCode, AdminError};
 use domain::registry::NodeState;
 use domain::view::Health;
 use sim::cluster::on_one_thread;
+use sim::configs::ROOT_USER;
 use sim::mounts::MountFault;
 
 use super::*;
@@ -67,6 +68,33 @@ fn steps_are_recorded_as_the_requests_of_their_caller() {
             );
         }
         assert!(!changes.concat().contains("advance_removal"), "{changes:?}");
+    })
+}
+
+#[test]
+fn drain_does_not_begin_if_its_key_is_revoked_during_the_forecast() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[3, 1, 1])).await;
+        let admin = site.clients[0].signed_admin();
+
+        // The forecast probes all disks, so it waits for a server that is cut off.
+        site.isolate(if site.leads(2) { 1 } else { 2 });
+        let disk = WhichNode::new(SECOND_DISK);
+        let (drained, ()) = tokio::join!(admin.send(&START_DRAIN, &disk), async {
+            pass(SECOND / 5).await;
+            let off = AccessKeySwitch {
+                id: ROOT_USER.into(),
+                enabled: false,
+            };
+            let with_token = site.clients[0].admin();
+            with_token.query(&SWITCH_ACCESS_KEY, &off).await.unwrap();
+        });
+        assert!(
+            matches!(drained, Err(AdminError::Refused(_))),
+            "{drained:?}"
+        );
+        let nodes = site.status(0).await.unwrap().nodes;
+        assert!(nodes.iter().all(|node| node.state == NodeState::In));
     })
 }
 

@@ -12,6 +12,7 @@ use domain::codec;
 use domain::compression::{Encoding, EncodingRow};
 use domain::config::ConfigRow;
 use domain::fallback::CodedExtent;
+use domain::level::LEVEL;
 use domain::record::{BodyKind, BodyRow, ChunkRow, Extent, ObjectName, ObjectRow, StripeRow};
 use domain::registry::NodeRow;
 use domain::stripe::Unit;
@@ -210,6 +211,9 @@ impl Records {
     fn take(&mut self, block: &Block<'_>) -> io::Result<()> {
         let table = block.table;
         for (key, value) in block.rows() {
+            if (table, key) == (Table::Cluster, keys::LEVEL) {
+                check_level(value)?;
+            }
             let taken = match table {
                 Table::Nodes => self.node(key, value),
                 Table::Objects => self.object(key, value),
@@ -357,4 +361,30 @@ impl Records {
 
 fn decode<T: DeserializeOwned>(value: &[u8]) -> Option<T> {
     codec::decode(value).ok()
+}
+
+/// Refuses a backup of a newer release, whose rows can have fields that look like damage. The level
+/// is in the first table, so this check comes before any of those rows.
+fn check_level(row: &[u8]) -> io::Result<()> {
+    let level: u32 = codec::decode(row).map_err(io::Error::other)?;
+    if level <= LEVEL {
+        return Ok(());
+    }
+    Err(io::Error::other(format!(
+        "the backup has level {level}, and this version of kvfs knows levels up to {LEVEL}: use a \
+         newer version"
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_of_a_newer_release_is_refused_for_its_level() {
+        assert_eq!(Table::ALL[0], Table::Cluster);
+        assert!(check_level(&codec::encode(&LEVEL)).is_ok());
+        let error = check_level(&codec::encode(&(LEVEL + 1))).unwrap_err();
+        assert!(error.to_string().contains("use a newer version"), "{error}");
+    }
 }

@@ -18,8 +18,9 @@ pub const CONTENT_LENGTH_COPY: &str = "x-kvfs-content-length";
 pub const WANT_EXACT_TIMES: &str = "x-kvfs-want-exact-times";
 
 /// The request header with which the administrator or an operator asks who has written an object, a
-/// version or a change. Its value is ignored.
-pub const WANT_AUTHOR: &str = "x-kvfs-want-author";
+/// version or a change. Its value is ignored. Its prefix makes it a header that must be signed, so
+/// a proxy that signs for its visitors cannot pass it on by accident.
+pub const WANT_AUTHOR: &str = "x-amz-kvfs-want-author";
 
 /// The request header with which a client accepts a listing from metadata that is known to be
 /// outdated, because it deletes nothing on account of that listing. Its value is ignored.

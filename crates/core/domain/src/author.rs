@@ -9,9 +9,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::optional::optional_fields;
 
-/// Maximum number of authors of a store, whose ids then take at most three bytes. The changes of
-/// any further author succeed, and are recorded without one.
-pub const MAX_AUTHORS: u32 = 1_000_000;
+/// A store with this many authors records no further user or role, so that an id takes at most
+/// three bytes. The changes of such a user or role succeed, and have no author.
+pub const MAX_AUTHORS: u32 = 2_000_000;
+
+/// The share of one account: the maximum number of its users and roles among the authors. Accounts
+/// create these themselves, whereas only the administrator can add any other kind of author.
+pub const MAX_AUTHORS_OF_ACCOUNT: u32 = 50_000;
 
 /// The origin of a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +32,17 @@ pub enum Author {
     OtherSite,
     /// This site, which has written a key again so that other sites follow its rollback.
     Rollback,
+}
+
+impl Author {
+    /// Returns the user or role, if the author is one.
+    pub fn member(&self) -> Option<&Member> {
+        match self {
+            Self::Client(Principal::User(member) | Principal::Role(member))
+            | Self::Import(Principal::User(member) | Principal::Role(member)) => Some(member),
+            _ => None,
+        }
+    }
 }
 
 /// The identity of a client. It differs from that of every later owner of the same name.

@@ -4,7 +4,7 @@
 //! Each author has two rows: one finds its id, and the other finds the author by that id. A change
 //! by a known author costs one more lookup, and at most five more bytes in each row that it adds.
 
-use domain::author::{Author, AuthorId, MAX_AUTHORS, RowFields};
+use domain::author::{Author, AuthorId, MAX_AUTHORS, MAX_AUTHORS_OF_ACCOUNT, RowFields};
 use domain::feed::{ChangeRow, Cursor};
 use domain::record::ObjectName;
 use domain::{BucketName, LogPosition, ObjectKey};
@@ -61,8 +61,8 @@ fn named_in(tables: &dyn Tables, fields: RowFields) -> Result<Option<Author>, St
 }
 
 impl Machine<'_> {
-    /// Returns the id of an author, which is stored first if it is new. `None` if the store has no
-    /// room for another author.
+    /// Returns the id of an author, which is stored first if it is new. `None` for a new user or
+    /// role whose account or store has reached its limit.
     pub(crate) fn author_id(&mut self, author: &Author) -> Result<Option<AuthorId>, CommandError> {
         let key = keys::author_id(author);
         if let Some(id) = self.get(Table::Cluster, &key)? {
@@ -70,8 +70,13 @@ impl Machine<'_> {
         }
 
         let count: u32 = self.get(Table::Cluster, keys::AUTHOR_COUNT)?.unwrap_or(0);
-        if count >= MAX_AUTHORS {
-            return Ok(None);
+        if let Some(member) = author.member() {
+            let share_key = keys::author_count_of(&member.account);
+            let share: u32 = self.get(Table::Cluster, &share_key)?.unwrap_or(0);
+            if count >= MAX_AUTHORS || share >= MAX_AUTHORS_OF_ACCOUNT {
+                return Ok(None);
+            }
+            self.put(Table::Cluster, &share_key, &(share + 1))?;
         }
         let id = AuthorId(count + 1);
         self.put(Table::Cluster, keys::AUTHOR_COUNT, &id.0)?;

@@ -256,6 +256,11 @@ pub fn author(id: AuthorId) -> Vec<u8> {
     [&b"author/"[..], &id.0.to_be_bytes()].concat()
 }
 
+/// The row with the number of an account's users and roles among the authors.
+pub fn author_count_of(account: &str) -> Vec<u8> {
+    [AUTHOR_COUNT, &b"/"[..], account.as_bytes()].concat()
+}
+
 /// The row with the id of an author.
 pub fn author_id(author: &Author) -> Vec<u8> {
     let mut key = Vec::with_capacity(128);

@@ -7,7 +7,6 @@ use std::time::Duration;
 use api::{ErrorCode, MetaError, Metadata};
 use axum::http::request::Parts;
 use axum::http::{Method, Uri};
-use domain::author::Author;
 use domain::keys_version::KeysVersion;
 use domain::urlkey::{self, Presented, UrlKey, UrlKeyError};
 use domain::view::ClusterView;
@@ -123,10 +122,6 @@ struct SignedUrl {
 }
 
 impl Credentials for SignedUrl {
-    fn author(&self) -> Author {
-        Author::NativeApi
-    }
-
     fn recheck(&self, version: KeysVersion) -> BoxFuture<'_, Result<bool, MetaError>> {
         Box::pin(async move {
             self.keys.catch_up(version).await?;

@@ -45,8 +45,11 @@ pub trait Credentials: Send + Sync + 'static {
     /// version.
     fn recheck(&self, version: KeysVersion) -> BoxFuture<'_, Result<bool, MetaError>>;
 
-    /// Returns the author of the changes that the request makes.
-    fn author(&self) -> Author;
+    /// Returns the author of the request's changes, for those that [imply](Change::implied_author)
+    /// none.
+    fn author(&self) -> Option<Author> {
+        None
+    }
 
     /// Returns a name for the sender, so that its uploads leave memory for those of others.
     fn client(&self) -> String {
@@ -102,10 +105,6 @@ impl KeyCheck {
 
     pub(crate) fn client(&self) -> String {
         self.0.credentials.client()
-    }
-
-    pub(crate) fn author(&self) -> Author {
-        self.0.credentials.author()
     }
 
     /// Returns the check of the current request, or `None` for background work. Fails if the
@@ -172,10 +171,14 @@ impl Objects {
         &self,
         request: &ChangeNumber,
         change: &Change,
-        author: Option<Author>,
+        names_author: bool,
     ) -> Result<Changed, ObjectError> {
         let check = KeyCheck::unless_revoked()?;
-        let mut options = ChangeOptions { keys: None, author };
+        let mut options = ChangeOptions::default();
+        if names_author {
+            let of_request = || check.as_ref()?.0.credentials.author();
+            options.author = change.implied_author().or_else(of_request);
+        }
         let mut rechecks = 0;
         loop {
             options.keys = check

@@ -12,7 +12,6 @@ use api::metadata::{Changed, ListPage, ListQuery, RESPONSE_WITHIN};
 use api::reads::{Read, ReadResponse};
 use api::{MetaError, Metadata, Query};
 use datapath::{Connect, LateAck, Nodes};
-use domain::author::Author;
 use domain::change::{Change, ChangeOptions, Outcome, Precondition, Refusal};
 use domain::chunking::ChunkMode;
 use domain::encryption::{BucketEncryption, DEFAULT_KEY};
@@ -36,7 +35,6 @@ use crate::error::ObjectError;
 use crate::follow;
 use crate::full_buckets::FullBuckets;
 use crate::incoming::SLOWEST_WHEN_SHORT;
-use crate::key_check::KeyCheck;
 use crate::lease::{ChangeNumber, LeaseKeeper, WatermarkGuard};
 use crate::lookups::Lookups;
 use crate::memory::Memory;
@@ -596,13 +594,12 @@ impl Objects {
         change: Change,
     ) -> Result<Outcome, ObjectError> {
         let has_options = change.records_author() && self.allows_options(request).await?;
-        let author = has_options.then(|| author_of(&change)).flatten();
         let change = match change {
             Change::Put(put) if !has_options => put.into_fixed_variant(),
             change => change,
         };
         let _forget = self.inner.lookups.forget_after(|| change.objects());
-        let changed = self.checked_change(request, &change, author).await?;
+        let changed = self.checked_change(request, &change, has_options).await?;
         Ok(changed.outcome?)
     }
 
@@ -704,12 +701,6 @@ impl Objects {
             .and_then(|class| self.inner.view.get().class(class))
             .unwrap_or_default()
     }
-}
-
-/// Returns who makes a change. `None` for background work that has no author of its own.
-fn author_of(change: &Change) -> Option<Author> {
-    let of_request = || KeyCheck::current().map(|check| check.author());
-    change.implied_author().or_else(of_request)
 }
 
 /// Returns whether `quorum` nodes are formatted and, with `all`, no other node is about to be.

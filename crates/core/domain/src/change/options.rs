@@ -67,9 +67,11 @@ impl Change {
         }
     }
 
-    /// Returns the author of a change that no client of this site can request.
+    /// Returns the author of a change that no S3 client of this site can request.
     pub fn implied_author(&self) -> Option<Author> {
         match self {
+            Change::DeleteObject { .. } => Some(Author::NativeApi),
+            Change::Put(put) if put.options.details.is_none() => Some(Author::NativeApi),
             Change::Put(put) => put.options.replica.map(|_| Author::OtherSite),
             Change::Replica(_) => Some(Author::OtherSite),
             Change::Site(SiteChange { step, .. }) => match step {

@@ -1,6 +1,6 @@
 //! Versions, delete markers and the entries of a history record who has made them.
 
-use domain::author::{Author, MAX_AUTHORS, Member, Principal};
+use domain::author::{Author, MAX_AUTHORS, MAX_AUTHORS_OF_ACCOUNT, Member, Principal};
 use domain::codec;
 use domain::feed::{Action, Rule};
 use domain::hold::{Hold, HoldCause};
@@ -155,6 +155,30 @@ fn changes_succeed_without_an_author_when_all_ids_are_taken() {
         ["a", "b"].map(|key| author_of(&cluster, "b", key)),
         [None, Some(user("ann"))]
     );
+}
+
+#[test]
+fn one_account_cannot_take_the_ids_of_other_authors() {
+    let mut cluster = with_history();
+    let key = keys::author_count_of("admin");
+    let nearly_full = codec::encode(&(MAX_AUTHORS_OF_ACCOUNT - 1));
+    TablesMut::put(&mut cluster.tables, Table::Cluster, &key, &nearly_full).unwrap();
+    let stranger = Author::Client(Principal::Role(Member {
+        account: "team".into(),
+        id: "AROA1".into(),
+        name: "deploy".into(),
+    }));
+    let cases = [
+        (user("last"), true),
+        (user("too-many"), false),
+        (stranger, true),
+        (Author::Lifecycle, true),
+    ];
+    for (author, is_recorded) in cases {
+        cluster.author = Some(author.clone());
+        cluster.put("a", b"x").unwrap();
+        assert_eq!(author_of(&cluster, "b", "a"), is_recorded.then_some(author));
+    }
 }
 
 #[test]

@@ -66,11 +66,11 @@ impl Directory {
             Some(current) => format!("{kind}{}", current.entity.name),
             None => format!("{kind}{}{REMOVED}", member.name),
         };
-        // A user who is called like the administrator keeps the name of the account.
+        // A user who is called like the administrator is shown with the account, too.
         if member.account == ADMIN && !name.eq_ignore_ascii_case(ADMIN) {
             name
         } else {
-            format!("{}/{name}", member.account)
+            format!("{name} in account {}", member.account)
         }
     }
 

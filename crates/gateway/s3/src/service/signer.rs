@@ -156,17 +156,17 @@ pub(super) struct RequestCredentials {
 }
 
 impl objects::Credentials for RequestCredentials {
-    fn author(&self) -> Author {
+    fn author(&self) -> Option<Author> {
         let directory = self.store.directory();
         let signer = self.signer.lock();
         let Some(signer) = &*signer else {
-            return Author::Client(Principal::Anonymous);
+            return Some(Author::Client(Principal::Anonymous));
         };
-        match signer.purpose {
+        Some(match signer.purpose {
             Purpose::Own => Author::Client(directory.principal_of(&signer.caller)),
             Purpose::Import => Author::Import(directory.principal_of(&signer.caller)),
             Purpose::Replication => Author::OtherSite,
-        }
+        })
     }
 
     fn client(&self) -> String {

@@ -62,6 +62,7 @@ impl Store {
         // otherwise tell them from a put.
         let kind = match content {
             Content::Copy { .. } => Some(ChangeKind::Copy),
+            Content::New(_) if seen.is_some() => Some(ChangeKind::Copy),
             Content::New(_) => attributes.is_from_form.then_some(ChangeKind::Post),
         };
         let put = |body: NewBody, size, summary: &Summary| {

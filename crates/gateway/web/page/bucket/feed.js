@@ -28,7 +28,7 @@ import { send } from '../api.js';
 /** @type {(folder: Folder, start: Start, signal?: AbortSignal | null) => Promise<FeedPage>} */
 export async function readPage({ bucket, prefix }, start, signal) {
   const parameters = { changes: '', history: true, prefix, ...start };
-  const headers = { 'x-kvfs-want-author': 'true' };
+  const headers = { 'x-amz-kvfs-want-author': 'true' };
   return JSON.parse((await send('GET', bucket, '', { parameters, headers, signal })).responseText);
 }
 

@@ -24,7 +24,7 @@ import { parseXml } from '../xml.js';
 /** @typedef {import('../api.js').Parameters} Parameters */
 
 /** The header that asks who has made a version. Only the administrator and operators are told. */
-export const WANTS_AUTHOR = { 'x-kvfs-want-author': 'true' };
+export const WANTS_AUTHOR = { 'x-amz-kvfs-want-author': 'true' };
 
 /**
  * Returns up to 1,000 entries, with the folders first, and the parameters for the next page.

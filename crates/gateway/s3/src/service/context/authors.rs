@@ -65,7 +65,9 @@ impl RequestContext<'_> {
     }
 
     fn shows_authors(&self) -> bool {
-        if self.header(WANT_AUTHOR).is_none() {
+        // A parameter can stand for a header, but a proxy signs the parameters of its visitors.
+        let is_parameter = |(name, _): &(String, String)| name.eq_ignore_ascii_case(WANT_AUTHOR);
+        if self.header(WANT_AUTHOR).is_none() || self.query.iter().any(is_parameter) {
             return false;
         }
         let is_in_header = self

@@ -1,5 +1,6 @@
 //! Who is recorded as the author of a change, and who gets to see that.
 
+use api::headers::WANT_AUTHOR;
 use api::routes::FromSession;
 use domain::change::Change;
 use domain::level::{LEVEL, MINIMUM_LEVEL};
@@ -13,7 +14,7 @@ use super::identities::lines;
 use super::*;
 use crate::support::{SECOND, pass};
 
-const WANT: &str = "x-kvfs-want-author:1";
+const WANT: &str = "x-amz-kvfs-want-author:1";
 
 const EVERYTHING: &str = r#"{"Statement":{"Effect":"Allow","Action":"*","Resource":"*"}}"#;
 
@@ -309,4 +310,67 @@ fn changes_have_no_author_until_the_upgrade_is_complete() {
 async fn recorded_level(cluster: &Cluster) -> u32 {
     let tables = leader_of(cluster).group().read().await.unwrap();
     meta::query::level(&tables).unwrap()
+}
+
+#[test]
+fn a_proxy_that_signs_for_its_visitors_reveals_no_author() {
+    on_one_thread(async {
+        let mut run = start(Run::simulated().await).await;
+        run.line("admin PUT /docs/a | x -> 200").await;
+        run.line("admin GET /docs/a?X-Amz-Kvfs-Want-Author=1 -> 200 !x-kvfs-author:admin")
+            .await;
+
+        let mut request = run.request("admin GET /docs/a", "");
+        let unsigned = HeaderValue::from_static("1");
+        request.headers_mut().insert(WANT_AUTHOR, unsigned);
+        let response = run.router.clone().oneshot(request).await.unwrap();
+        run.check("an unsigned header", response, "403").await;
+    });
+}
+
+#[test]
+fn a_copy_onto_itself_that_writes_new_bytes_is_a_copy() {
+    on_one_thread(async {
+        let mut run = start(Run::simulated().await).await;
+        let script = "admin PUT /docs/a | x -> 200
+            admin PUT /docs/a x-amz-copy-source:/docs/a x-amz-metadata-directive:REPLACE \
+            x-amz-checksum-algorithm:SHA256 -> 200
+            admin PUT /docs/a x-amz-copy-source:/docs/a x-amz-server-side-encryption:AES256 -> 200";
+        lines(&mut run, script).await;
+        let changes = changes(&run).await.changes;
+        let kinds = Vec::from_iter(changes.iter().map(|change| change.kind.as_str()));
+        assert_eq!(kinds, ["put", "copy", "copy"]);
+    });
+}
+
+#[test]
+fn other_accounts_and_the_native_api_differ_from_users_and_roles() {
+    on_one_thread(async {
+        let mut run = start(Run::simulated().await).await;
+        let cluster = run.cluster.clone().unwrap();
+        add_account(&cluster, "role").await;
+        let grant = EVERYTHING.replace(r#""Action""#, r#""Principal":"*","Action""#);
+        let script = format!(
+            "role POST / | Action=CreateUser&UserName=deploy -> 200
+            role POST / | Action=CreateAccessKey&UserName=deploy&KvfsAccessKeyId=deploy\
+            &KvfsSecretAccessKey=the+secret+of+deploy -> 200
+            role POST / | Action=PutUserPolicy&UserName=deploy&PolicyName=p\
+            &PolicyDocument={EVERYTHING} -> 200
+            admin DELETE /docs?publicAccessBlock -> 204
+            admin PUT /docs?policy | {} -> 204
+            deploy PUT /docs/a | x -> 200",
+            grant.replace(r#""*"}"#, r#""arn:aws:s3:::docs/*"}"#)
+        );
+        lines(&mut run, &script).await;
+
+        // This delete has no credentials, as with `EDGE_SKIP_AUTH=1`.
+        let name = domain::record::ObjectName {
+            bucket: domain::BucketName::parse("docs").unwrap(),
+            key: domain::ObjectKey::parse(b"a").unwrap(),
+        };
+        let objects = cluster.gateway(0).unwrap();
+        objects.delete(&name, Default::default()).await.unwrap();
+        let expected = ["deploy in account role", "native API"];
+        assert_eq!(authors_of_changes(&run).await, expected);
+    });
 }

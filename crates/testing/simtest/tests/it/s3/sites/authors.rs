@@ -17,7 +17,7 @@ impl Site {
             "Principal":{"AWS":"arn:aws:iam::admin:root"},"Resource":"arn:aws:s3:::docs"}}"#;
         self.run.store.fresh_directory().await.unwrap();
         self.ok("PUT /docs?policy", policy).await;
-        let head = "GET /docs?versions x-kvfs-want-author:1";
+        let head = "GET /docs?versions x-amz-kvfs-want-author:1";
         let list = self.send_as("admin", head, Vec::new()).await;
         assert_eq!(list.status, 200, "{list:?}");
         authors_in(&list.body).into_iter().map(Into::into).collect()

@@ -266,6 +266,7 @@ function draw() {
   );
 }
 
+addEventListener('pagehide', store);
 addEventListener('beforeunload', event => {
   if (jobs.some(job => job.state !== 'ended')) event.preventDefault();
 });

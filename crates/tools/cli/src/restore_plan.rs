@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use s3_wire::changes::RevertError;
-use s3_wire::plans::restore::{Action, Candidate, Decision, Gap, Planned, Token};
+use s3_wire::plans::restore::{Action, Candidate, Decision, Planned, Token};
 
 use crate::output::terminal::quoted;
 
@@ -30,8 +30,6 @@ pub struct PlannedKey {
     pub key: String,
     /// The result of its check. The error of its step is added to it.
     pub planned: Planned,
-    /// The properties that its restored object lacks.
-    pub gaps: Vec<Gap>,
 }
 
 /// The work of a restore.
@@ -88,7 +86,6 @@ impl BucketRestorePlan {
                 self.keys.push(PlannedKey {
                     key: key.clone(),
                     planned,
-                    gaps: Vec::new(),
                 });
             }
         }

@@ -24,8 +24,8 @@ export function offerUndo(job, title, { bucket, prefix, reach }, request) {
 }
 
 /**
- * Applies a checked plan, and offers its undo, also after an interruption.
- * @type {(job: Job, scope: Scope, plan: Plan) => Promise<void>}
+ * Applies a checked plan, and offers its undo, also after an interruption. Returns the number of changed files.
+ * @type {(job: Job, scope: Scope, plan: Plan) => Promise<number>}
  */
 export async function carryOut(job, scope, plan) {
   const steps = allowed(plan);
@@ -71,8 +71,10 @@ export async function carryOut(job, scope, plan) {
     const deletes = deleted ? `, and deleted ${number(deleted)},` : '';
     job.result = `Restored ${count(keys.length - deleted, 'file')}${deletes} in ${nameOf(scope)}.${note}`;
     const goal = applied.undo;
-    offerUndo(job, 'Undo the restore', scope, candidates.length ? { goal, candidates } : { goal, keys });
+    if (goal.from === 'history') offerUndo(job, 'Undo the restore', scope, { goal, keys });
+    else if (candidates.length) offerUndo(job, 'Undo the restore', scope, { goal, candidates });
   }
+  return keys.length;
 }
 
 /**
@@ -88,9 +90,8 @@ export async function restoreVersion(bucket, { key, version }, latest) {
 
   // The dialog waits for the result, so the work must not wait for other tasks. The queue only gets its undo.
   const job = new Job(`Restore ${nameOf(scope)}`, async () => {});
-  await carryOut(job, scope, plan);
+  if ((await carryOut(job, scope, plan)) === 0) throw new Error(job.failures[0].message);
   const { result, offers, failed, failures } = job;
-  if (!offers.Undo) throw new Error(failures[0].message);
   enqueue(job.title, async shown => Object.assign(shown, { result, offers, failed, failures }));
 }
 

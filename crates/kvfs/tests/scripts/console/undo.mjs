@@ -14,8 +14,8 @@ export async function undo({ tab, store, step }) {
     await setOffline(false);
     await tab.load();
     const session = await store.signIn(key);
-    await tab.run(it => {
-      sessionStorage.clear();
+    await tab.run(async it => {
+      (await import('/ui/queue.js')).clear();
       localStorage.setItem('session', it);
     }, session);
     await tab.load();
@@ -81,6 +81,43 @@ export async function undo({ tab, store, step }) {
     await tab.signIn(await store.user('next', '--write reloaded'));
     await tab.load();
     await tab.lacks('.jobs');
+  });
+
+  await step('a restore that a reload has interrupted can be undone', async () => {
+    const all = value => Object.fromEntries(Array.from({ length: 65 }, (_, nth) => [nth, value]));
+    await store.bucket('halfway', all('old'), { hasVersions: true });
+    await store.write('halfway', all(null));
+    await begin(ROOT, '/buckets/halfway/');
+    await tab.press('Restore deleted files');
+    await tab.shows('dialog .main', /^Restore 65 files$/);
+    // Only the first batch is sent, and the page does not ask before the reload.
+    await tab.run(() => {
+      const { send } = XMLHttpRequest.prototype;
+      let batches = 0;
+      XMLHttpRequest.prototype.send = function (body) {
+        if (String(body).includes('"steps"')) batches += 1;
+        if (batches < 2) send.call(this, body);
+      };
+      addEventListener('beforeunload', event => event.stopImmediatePropagation(), { capture: true });
+    });
+    await tab.press('Restore 65 files');
+    await tab.shows('.job', /64 of 65/);
+    await tab.load();
+    await tab.ended(/Restored 64 files.* Undo.*reloaded/);
+    await tab.press('Undo');
+    await tab.ended(/deleted 64/);
+    await store.has('halfway', {});
+  });
+
+  await step('a version that is restored without versioning has no undo', async () => {
+    await store.bucket('suspended', { a: 'one' }, { hasVersions: true });
+    const status = '<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>';
+    await store.ok('PUT', '/suspended?versioning', status);
+    await store.write('suspended', { a: 'two' });
+    await begin(ROOT, '/buckets/suspended/a');
+    await tab.dialog('Restore version 1');
+    await tab.ended(/Restored 1 file in suspended\/a\. Dismiss$/);
+    await store.has('suspended', { a: 'one' });
   });
 
   await step('a write of the same bytes after the preview stays', async () => {

@@ -7,13 +7,15 @@ import os
 import select
 import socket
 import socketserver
+import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from datetime import datetime, timezone
+from pathlib import Path
 from urllib.parse import urlsplit
 
 from command_checks import S3, STORE, check, keys, put, run, run_checks
-from stores import until
+from stores import KVFS, until
 
 
 def contents(bucket):
@@ -94,8 +96,11 @@ def locks_and_encryption_stay(start):
     assert contents(b) == {"d/parts": "old", "d/secret": "old"}
     assert all(S3.head_object(Bucket=b, Key=key)["ServerSideEncryption"] == "AES256" for key in keys(b))
     restored = entries(b)
+    reads = run(f"trace --bucket {b} --limit 1000").count("GetObject ")
     run(f"restore {b} --to {time}", "no object differs")
     assert entries(b) == restored > before
+    # Only the bytes show that the copy of the multipart object is equal, and both reads are traced.
+    assert run(f"trace --bucket {b} --limit 1000").count("GetObject ") == reads + 2
 
 
 @check
@@ -161,12 +166,57 @@ def a_user_without_the_permission_for_old_tags_restores_them(b):
     assert S3.get_object_tagging(Bucket=b, Key="a")["TagSet"] == [{"Key": "a", "Value": "b"}]
 
 
-@contextlib.contextmanager
-def before_the_first_write(write: Callable[[], object]) -> Iterator[dict[str, str]]:
+@check
+def a_plan_survives_an_unavailable_store(b):
+    run(f"bucket versions {b} on")
+    put(b, "d/a", body="old")
+    S3.delete_object(Bucket=b, Key="d/a")
+    waiting = [b"name=restore-check", b"name=restore-scan"]
+
+    def refuse_each_once(piece: bytes) -> bytes | None:
+        if waiting and waiting[-1] in piece:
+            waiting.pop()
+            return b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
+        return None
+
+    with relayed(refuse_each_once) as home:
+        run(f"undo -r {b}/d", "restored 1 object", **home)
+    assert not waiting
+
+
+@check
+def an_undo_names_each_batch_before_the_next(b):
+    run(f"bucket versions {b} on")
+    names = [f"d/{nth}" for nth in range(65)]
+    put(b, *names)
+    S3.delete_objects(Bucket=b, Delete={"Objects": [{"Key": key} for key in names]})
+    printed = Path("undone.txt")
+    lines = []
+
+    def count_lines(piece: bytes) -> None:
+        if b"name=restore-apply" in piece:
+            lines.append(printed.read_text().count("restored "))
+
+    with relayed(count_lines) as home, printed.open("w") as file:
+        subprocess.run([KVFS, "undo", "-r", f"{b}/d"], env=home, stdout=file, check=True)
+    assert lines == [0, 64], lines
+
+
+def before_the_first_write(write: Callable[[], object]) -> contextlib.AbstractContextManager[dict[str, str]]:
     """Yields the variables for commands whose copies and deletes reach the store only after `write` has run."""
-    store = urlsplit(STORE.url)
     waiting = [write]
-    lock = threading.Lock()
+
+    def watch(piece: bytes) -> None:
+        if waiting and b"name=restore-apply" in piece:
+            waiting.pop()()
+
+    return relayed(watch)
+
+
+@contextlib.contextmanager
+def relayed(watch: Callable[[bytes], bytes | None]) -> Iterator[dict[str, str]]:
+    """Yields the variables for commands whose requests pass `watch`, which can return a response of its own."""
+    store = urlsplit(STORE.url)
 
     class Relay(socketserver.BaseRequestHandler):
         def handle(self) -> None:
@@ -176,11 +226,10 @@ def before_the_first_write(write: Callable[[], object]) -> Iterator[dict[str, st
                     ready = select.select(list(other), [], [])[0][0]
                     if not (piece := ready.recv(65536)):
                         return
-                    if b"name=restore-apply" in piece:
-                        with lock:
-                            if waiting:
-                                waiting.pop()()
-                    other[ready].sendall(piece)
+                    if response := watch(piece):
+                        ready.sendall(response)
+                    else:
+                        other[ready].sendall(piece)
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as relay:
         threading.Thread(target=relay.serve_forever, args=[0.01], daemon=True).start()

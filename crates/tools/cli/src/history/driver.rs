@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use client::S3;
+use client::{NativeError, S3};
+use platform::retry::{Backoff, retry};
 use s3_wire::plans::PlanRequest;
 use s3_wire::plans::restore::{Apply, Check, Findings, Goal, Scan, Scope, Token};
 use transfer::UNNAMED;
@@ -20,6 +21,12 @@ const TIMEOUT_SECONDS: u64 = 120;
 /// The slowest rate, in bytes per second, at which the store is assumed to copy or compare objects.
 /// The value is a guess.
 const MIN_COPY_RATE: u64 = 1 << 20;
+
+/// The attempts of a request that changes nothing, and their pauses. They add up to about 15 s,
+/// which is a guess that outlasts an election or a restart.
+const ATTEMPTS: u32 = 8;
+const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const LONGEST_PAUSE: Duration = Duration::from_secs(4);
 
 /// A restore whose keys have all been checked.
 pub(super) struct Restore {
@@ -60,19 +67,44 @@ impl Restore {
         Ok(restore)
     }
 
-    /// Changes the keys that have no error, and records their results in the plan. Warns about each
+    /// Changes the keys that have no error, and records their results in the plan. `show` gets each
+    /// batch as soon as it is done, so that an interruption hides no result. Also warns about each
     /// property that a restored object lacks.
-    pub async fn apply(&mut self) -> Result<()> {
-        let result = self.send_steps().await;
+    pub async fn apply(&mut self, mut show: impl FnMut(&[PlannedKey]) -> Result<()>) -> Result<()> {
+        let progress = self.progress();
+        let total = self.plan.allowed().count();
         let mut is_named = false;
-        for PlannedKey { key, gaps, .. } in &self.plan.keys {
-            for gap in gaps {
-                if !gap.is_common || !std::mem::replace(&mut is_named, true) {
-                    eprintln!("warning: {}: {}", OneLine(key), OneLine(&gap.message));
+        while self.applied < total {
+            progress.show(format_args!("restored {} of {total} objects", self.applied));
+            let first = self.applied;
+            let batch = &self.plan.keys[first..total.min(first + self.batch)];
+            let request = Apply {
+                state: self.state.clone(),
+                steps: batch.iter().map(|key| key.planned.step.clone()).collect(),
+            };
+            let bytes = batch.iter().map(PlannedKey::size);
+            let response = self
+                .send(&request, bytes.fold(0, u64::saturating_add))
+                .await?;
+            self.applied += result_count(response.outcomes.len(), request.steps.len())?;
+            self.state = response.state;
+            self.undo = Some(response.undo);
+
+            let done = &mut self.plan.keys[first..self.applied];
+            for (key, outcome) in done.iter_mut().zip(response.outcomes) {
+                key.planned.error = outcome.error;
+                for gap in outcome.gaps {
+                    if !gap.is_common || !std::mem::replace(&mut is_named, true) {
+                        let name = OneLine(&key.key);
+                        progress
+                            .suspend(|| eprintln!("warning: {name}: {}", OneLine(&gap.message)));
+                    }
                 }
             }
+            progress.suspend(|| show(done))?;
         }
-        result
+        progress.end();
+        Ok(())
     }
 
     async fn scan(&mut self, scope: Scope, goal: Goal) -> Result<Vec<FoundKey>> {
@@ -85,7 +117,8 @@ impl Restore {
         let mut candidates = Candidates::default();
         let mut read = 0;
         loop {
-            let page = self.send(&request, 0).await?;
+            let page = self.read(&request, 0).await?;
+            self.batch = page.batch;
             candidates.add(page.candidates);
             for key in page.left_out {
                 eprintln!("warning: left out {key}: {UNNAMED}");
@@ -100,7 +133,6 @@ impl Restore {
             if !page.more {
                 progress.end();
                 self.state = page.state;
-                self.batch = page.batch;
                 self.findings = page.findings;
                 return Ok(candidates.into_keys());
             }
@@ -124,7 +156,7 @@ impl Restore {
                 .iter()
                 .map(|key| key.bytes)
                 .fold(0, u64::saturating_add);
-            let response = self.send(&request, bytes).await?;
+            let response = self.read(&request, bytes).await?;
             checked += result_count(response.keys.len(), batch.len())?;
             self.state = response.state;
             self.plan.add(&self.bucket, batch, response.keys);
@@ -136,32 +168,35 @@ impl Restore {
         Ok(())
     }
 
-    async fn send_steps(&mut self) -> Result<()> {
-        let progress = self.progress();
-        let total = self.plan.allowed().count();
-        while self.applied < total {
-            progress.show(format_args!("restored {} of {total} objects", self.applied));
-            let range = self.applied..total.min(self.applied + self.batch);
-            let batch = &self.plan.keys[range.clone()];
-            let request = Apply {
-                state: self.state.clone(),
-                steps: batch.iter().map(|key| key.planned.step.clone()).collect(),
-            };
-            let bytes = batch
-                .iter()
-                .map(PlannedKey::size)
-                .fold(0, u64::saturating_add);
-            let response = self.send(&request, bytes).await?;
-            self.applied += result_count(response.outcomes.len(), range.len())?;
-            self.state = response.state;
-            self.undo = Some(response.undo);
-            for (key, outcome) in self.plan.keys[range].iter_mut().zip(response.outcomes) {
-                key.planned.error = outcome.error;
-                key.gaps = outcome.gaps;
-            }
-        }
-        progress.end();
-        Ok(())
+    /// Sends a request that changes nothing, and repeats it while the store is unavailable.
+    async fn read<Request: PlanRequest>(
+        &self,
+        request: &Request,
+        bytes: u64,
+    ) -> Result<Request::Response> {
+        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+        // A store that has never responded is more likely stopped than restarting.
+        let has_responded = self.batch > 0;
+        retry(
+            || self.send(request, bytes),
+            |error: anyhow::Error, failures| {
+                let is_transient = match error.downcast_ref::<NativeError>() {
+                    Some(NativeError::Refused { status, .. }) => {
+                        matches!(status.as_u16(), 429 | 500 | 502..=504)
+                    }
+                    Some(NativeError::Unreachable { .. } | NativeError::Broken { .. }) => {
+                        has_responded
+                    }
+                    None => false,
+                };
+                if is_transient && failures.count < ATTEMPTS {
+                    Ok(backoff.next_pause())
+                } else {
+                    Err(error)
+                }
+            },
+        )
+        .await
     }
 
     /// Sends a request for which the store may have to read `bytes`.

@@ -187,7 +187,7 @@ impl BucketRestore {
             .confirm(session, Ask::IfWarned.or_dry_run(self.dry_run))?;
 
         if !self.dry_run {
-            let done = restore.apply().await;
+            let done = restore.apply(|_| Ok(())).await;
             done.with_context(|| format!("the restore is incomplete; repeat it with {point}"))?;
         }
         if let Some(Goal::History(undo)) = restore.undo.take()

@@ -133,6 +133,7 @@ impl Undo {
             Err(error) if is_refusal(&error) => None,
             found => found?,
         };
+        let is_in_history = in_history.is_some();
         let (from, restore) = match in_history {
             Some(restore) => ("history", Some(restore)),
             None => {
@@ -148,16 +149,16 @@ impl Undo {
         };
 
         if !self.dry_run {
-            restore.apply().await?;
+            restore.apply(|_| Ok(())).await?;
         }
         let planned = restore.plan.keys.swap_remove(0).planned;
         if let Some(error) = planned.error {
             let reason = OneLine(&error.message);
-            let name = OneLine(target);
-            let code = &error.code;
-            bail!(AdminError::Conflict(format!(
-                "{name} was not restored: {code}: {reason}"
-            )));
+            bail!(AdminError::Conflict(if is_in_history {
+                format!("{}: {reason}", error.code)
+            } else {
+                format!("{} was not restored: {reason}", OneLine(target))
+            }));
         }
         Ok(planned.earlier.map(|earlier| Previous {
             from,

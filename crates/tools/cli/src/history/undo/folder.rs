@@ -18,6 +18,7 @@ use crate::moment::{Moment, unix_ms};
 use crate::objects::target::RemotePath;
 use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
+use crate::restore_plan::PlannedKey;
 use crate::session::Session;
 
 /// The progress of the command, and in the end its JSON output.
@@ -147,18 +148,22 @@ impl Report {
             let error = anyhow::Error::from(NotRestored(restore.plan.keys.len()));
             return Err(error.context(refusal.message));
         }
-        let done = if self.is_dry_run {
-            Ok(())
+        let allowed = restore.plan.allowed().count();
+        self.add(session, folder, &restore.plan.keys[allowed..])?;
+        if self.is_dry_run {
+            self.add(session, folder, &restore.plan.keys[..allowed])?;
         } else {
-            restore.apply().await
-        };
-
-        let mut keys = restore.plan.keys;
-        if done.is_err() {
-            keys.truncate(restore.applied);
+            let done = restore.apply(|keys| self.add(session, folder, keys)).await;
+            done.context("the undo is incomplete; run the command again")?;
         }
+        Ok(restore.findings.deletion_ms)
+    }
+
+    /// Counts and names keys that have a result.
+    fn add(&mut self, session: &mut Session<'_>, folder: &Keys, keys: &[PlannedKey]) -> Result<()> {
+        let mut keys = Vec::from_iter(keys);
         keys.sort_by(|one, other| one.key.cmp(&other.key));
-        for key in &keys {
+        for key in keys {
             let name = OneLine(&key.key);
             if let Some(error) = &key.planned.error {
                 self.failed += 1;
@@ -171,8 +176,7 @@ impl Report {
                 writeln!(session.out, "{} {}/{name}", self.verb(), folder.bucket)?;
             }
         }
-        done.context("the undo is incomplete; run the command again")?;
-        Ok(restore.findings.deletion_ms)
+        Ok(session.out.flush()?)
     }
 
     fn show(&self, session: &mut Session<'_>, summary: &str) -> Result<()> {

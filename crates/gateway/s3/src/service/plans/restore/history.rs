@@ -229,7 +229,7 @@ impl History {
         let until = cursor(until)?;
         let is_same_feed = (until.generation, until.feed) == (start.generation, start.feed);
         if !is_same_feed || until.after < start.after {
-            let message = format!("until: expected a cursor after {start}.");
+            let message = format!("--until: expected a cursor after {start}");
             return Err(S3Error::new(Code::InvalidArgument, message));
         }
         Ok(until.after)

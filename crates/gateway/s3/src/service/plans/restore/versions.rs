@@ -12,6 +12,7 @@ use std::time::Duration;
 use domain::feed::Growth;
 use domain::timestamp::rfc3339;
 use futures_util::future::join_all;
+use platform::retry::retry;
 use s3_wire::error::{Code, Result, S3Error};
 use s3_wire::plans::restore::{
     Action, Candidate, Earlier, Findings, Goal, Outcome, Planned, Reach, Scanned, Scope, Stage,
@@ -35,6 +36,11 @@ pub(super) const BATCH_KEYS: usize = 64;
 /// Number of keys that are checked or restored at once. It is a guess that hides the latency of a
 /// commit.
 const CONCURRENT_KEYS: usize = 16;
+
+/// The attempts of a write while the store is unavailable, and the pause between them. They are a
+/// guess that outlasts an election.
+const WRITE_ATTEMPTS: u32 = 4;
+const WRITE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The number of entries in a page of the list, which is the maximum of S3.
 const PAGE_ENTRIES: usize = 1000;
@@ -380,8 +386,23 @@ fn candidate(past: &Past, current: &Current) -> Candidate {
     }
 }
 
-/// Changes one key, unless a client has changed it since the check.
+/// Changes one key, unless a client has changed it since the check. That condition makes it safe
+/// to try again.
 async fn write(steps: &Steps<'_>, past: &Past, current: &Current) -> Result<Outcome> {
+    retry(
+        || write_once(steps, past, current),
+        |error: S3Error, failures| {
+            if is_transient(&error) && failures.count < WRITE_ATTEMPTS {
+                Ok(WRITE_PAUSE)
+            } else {
+                Err(error)
+            }
+        },
+    )
+    .await
+}
+
+async fn write_once(steps: &Steps<'_>, past: &Past, current: &Current) -> Result<Outcome> {
     let key = Key::new(steps, &current.key, &current.entry)?;
     let state = current.state.ok_or_else(token::invalid)?;
     let (written, gaps) = match (&past.source, past.action) {
@@ -390,6 +411,8 @@ async fn write(steps: &Steps<'_>, past: &Past, current: &Current) -> Result<Outc
         (None, _) => return Err(token::invalid()),
     };
 
+    // Without versioning, the write may have replaced a version for good.
+    let can_undo = written.id != VersionId::Null;
     let replaced = Past {
         action: match (current.entry.is_marker, written.is_marker) {
             (true, _) => Action::Delete,
@@ -410,6 +433,6 @@ async fn write(steps: &Steps<'_>, past: &Past, current: &Current) -> Result<Outc
     Ok(Outcome {
         error: None,
         gaps,
-        undo: Some(candidate(&replaced, &written)),
+        undo: can_undo.then(|| candidate(&replaced, &written)),
     })
 }

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use admin_api::diagnostics::Authorship;
-use admin_api::trace::{Denial, FromConsole, TracedRequest};
-use api::routes::CallerName;
+use admin_api::trace::{Denial, TracedRequest};
+use api::routes::{CallerName, FromSession};
 use axum::http::Method;
 use axum::http::request::Parts;
 use axum::response::Response;
@@ -135,7 +135,7 @@ pub(super) fn record(
             // The console reads a setting or an object to find out whether it exists.
             request.is_expected = request.status == 404
                 && parts.method.is_safe()
-                && parts.extensions.get::<FromConsole>().is_some();
+                && parts.extensions.get::<FromSession>().is_some();
             if request.status >= 400 {
                 add_error(s3_service, audit, error, &mut request);
             }

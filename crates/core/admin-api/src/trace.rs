@@ -7,10 +7,6 @@ use crate::status::warning::Step;
 /// Maximum number of requests in a [`Trace`].
 pub const MAX_REQUESTS: usize = 1000;
 
-/// An extension of an S3 request which says that the web console has sent it.
-#[derive(Clone, Copy)]
-pub struct FromConsole;
-
 /// Selects requests. All given fields must match.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

@@ -16,7 +16,6 @@ use std::sync::Arc;
 
 use admin_api::caller::WithAdminToken;
 use admin_api::keys::sign_on::{REVOCATION_MARK, SignOn};
-use admin_api::trace::FromConsole;
 use api::ErrorCode;
 use api::query::raw_pairs;
 use api::reads::Credential;
@@ -155,7 +154,6 @@ async fn pass_on(Layer { server, next }: &Layer, mut request: Request) -> Respon
     };
     if has_session && !is_api {
         request.extensions_mut().insert(FromSession);
-        request.extensions_mut().insert(FromConsole);
     }
     let mut response = next.respond(request).await;
     if has_session {

@@ -30,7 +30,10 @@ fn choose(stored: &str, sample: &[u8]) -> Option<String> {
     let (essence, parameters) = stored.split_once(';').unwrap_or((stored, ""));
     let essence = essence.trim().to_ascii_lowercase();
 
-    // The sandbox lets a browser play only a type without parameters such as `codecs`.
+    // The sandbox lets a browser play only audio and video types, without parameters like `codecs`.
+    if essence == "application/ogg" {
+        return Some("audio/ogg".into());
+    }
     if is_played(essence.as_bytes()) {
         return (!is_played(stored.as_bytes())).then_some(essence);
     }
@@ -65,13 +68,14 @@ mod tests {
         let long = "바".repeat(SAMPLE_BYTES);
         let cut = &long.as_bytes()[..SAMPLE_BYTES];
         #[rustfmt::skip]
-        let cases: [(&str, &[u8], Option<&str>); 12] = [
+        let cases: [(&str, &[u8], Option<&str>); 13] = [
             ("text/plain",                 korean, Some("text/plain; charset=utf-8")),
             ("text/plain",                 cut,    Some("text/plain; charset=utf-8")),
             ("text/csv; header=present",   korean, Some("text/csv; header=present; charset=utf-8")),
             ("text/html",                  korean, Some("text/html; charset=utf-8")),
             ("application/json",           korean, Some("application/json; charset=utf-8")),
             ("video/webm;codecs=vp8,opus", b"",    Some("video/webm")),
+            ("application/ogg",            b"",    Some("audio/ogg")),
             ("video/webm",                 b"",    None),
             ("text/plain; Charset=euc-kr", b"a",   None),
             ("text/xml",                   korean, None),

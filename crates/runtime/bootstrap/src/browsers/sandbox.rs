@@ -17,7 +17,8 @@ const NO_SCRIPTS: &str = "sandbox allow-same-origin allow-downloads";
 #[rustfmt::skip]
 const PLAYED_TYPES: &[&str] = &[
     "audio/aac", "audio/flac", "audio/m4a", "audio/mp3", "audio/mp4", "audio/mpeg", "audio/ogg",
-    "audio/wav", "audio/wave", "audio/webm", "audio/x-flac", "audio/x-m4a", "audio/x-wav",
+    "audio/wav", "audio/wave", "audio/webm", "audio/x-flac", "audio/x-m4a", "audio/x-matroska",
+    "audio/x-mp3", "audio/x-wav",
     "video/3gpp", "video/matroska", "video/mp4", "video/ogg", "video/quicktime", "video/webm",
     "video/x-m4v", "video/x-matroska",
 ];

@@ -8,7 +8,8 @@ import { alert, copyable } from './widgets.js';
 let open;
 /** The address at which it was opened, and the values that its fields had then. */
 let opened;
-const progress = { problem: undefined, isBusy: false };
+/** Each dialog has its own, because the work of the previous one may still run. */
+let progress = { problem: undefined, isBusy: false };
 
 /**
  * Opens a dialog. If `run` succeeds, it is closed, unless `run` has opened the next one. Without `action`, there is
@@ -17,7 +18,7 @@ const progress = { problem: undefined, isBusy: false };
 export function ask(dialog) {
   clear();
   open = dialog;
-  progress.problem = undefined;
+  progress = { problem: undefined, isBusy: false };
   state.draw();
   const element = document.querySelector('dialog');
   if (!element) return;

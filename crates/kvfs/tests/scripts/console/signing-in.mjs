@@ -5,8 +5,11 @@ import { eventually, ROOT } from './store.mjs';
 export async function signing({ tab, store, step }) {
   const iam = (Action, parameters, session) =>
     store.send('POST', '/', { body: String(new URLSearchParams({ Action, ...parameters })), session });
-  const allow = (UserName, Statement) =>
-    iam('PutUserPolicy', { UserName, PolicyName: 'own', PolicyDocument: JSON.stringify({ Statement }) });
+  async function putPolicy(UserName, Statement) {
+    const PolicyDocument = JSON.stringify({ Version: '2012-10-17', Statement });
+    const { status, text } = await iam('PutUserPolicy', { UserName, PolicyName: 'own', PolicyDocument });
+    assert.equal(status, 200, text);
+  }
 
   await step('the expiry of a key has a limit', async () => {
     await store.user('tim', '');
@@ -33,8 +36,8 @@ export async function signing({ tab, store, step }) {
     assert.match((await remove('boss')).text, /cannot remove your own user/);
 
     const victim = await store.user('vic', '--policy admin --read photos');
-    const Condition = { ArnEquals: { 'iam:PolicyARN': 'arn:aws:iam::aws:policy/AdministratorAccess' } };
-    await allow('boss', [{ Effect: 'Deny', Action: 'iam:DetachUserPolicy', Resource: '*', Condition }]);
+    const Condition = { ArnEquals: { 'iam:PolicyARN': 'arn:aws:iam::aws:policy/IAMFullAccess' } };
+    await putPolicy('boss', [{ Effect: 'Deny', Action: 'iam:DetachUserPolicy', Resource: '*', Condition }]);
     assert.match((await remove('vic')).text, /iam:DetachUserPolicy is denied/);
     await store.signIn(victim);
 
@@ -52,7 +55,7 @@ export async function signing({ tab, store, step }) {
 
   await step('a user whose key is refused is removed again', async () => {
     const key = await store.user('clerk', '--policy admin');
-    await allow('clerk', [{ Effect: 'Deny', Action: 'iam:CreateAccessKey', Resource: '*' }]);
+    await putPolicy('clerk', [{ Effect: 'Deny', Action: 'iam:CreateAccessKey', Resource: '*' }]);
     await tab.signIn(key);
     await tab.open('/access/users');
     await tab.dialog('Add a user', { name: 'keyless', read: 'photos' }, { refusal: /CreateAccessKey is denied/ });

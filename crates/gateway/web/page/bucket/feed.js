@@ -36,7 +36,7 @@ export async function readPage({ bucket, prefix }, start, signal) {
  * Yields the pages up to the end that the feed has at the first request. So it also ends in a busy bucket.
  * @param {Folder} folder
  * @param {Start} start
- * @param {AbortSignal} [signal]
+ * @param {AbortSignal | null} [signal]
  */
 export async function* readFeed(folder, start, signal) {
   let page = await readPage(folder, start, signal);

@@ -93,7 +93,8 @@ export class Rows {
     const { contains, hasDeleted } = this.filter;
     const signal = AbortSignal.any([this.visit.signal, this.#stop.signal]);
     this.problem = '';
-    while (this.next && this.entries.length < this.#wanted) {
+    let beginsPrefix = false;
+    while (this.next && (beginsPrefix || this.entries.length < this.#wanted)) {
       const query = { prefix: this.#prefixes[0], delimiter: contains ? undefined : '/', signal };
       const details = { hasVersions: hasDeleted, hasTags: Boolean(this.tag) };
       const { entries, next } = await listPage(bucket, { ...query, ...details }, this.next);
@@ -108,7 +109,8 @@ export class Rows {
       this.#sort();
       this.seen += entries.length;
       this.next = next;
-      if (!next && this.#prefixes.length > 1) {
+      beginsPrefix = !next && this.#prefixes.length > 1;
+      if (beginsPrefix) {
         this.#prefixes.shift();
         this.#current = new CurrentFolders();
         this.next = {};

@@ -8,6 +8,7 @@ import { exactKey, objectsOf } from './listing.js';
 /** @typedef {import('./listing.js').Entry} Entry */
 /** @typedef {import('../queue.js').Job} Job */
 /** @typedef {{ bucket: string, key: string }} Name */
+/** @typedef {{ key: string, to: Name, isNew: boolean }} Moved */
 /** @typedef {{ verb: string, done: string, tool: string, deletes: boolean }} Mode */
 /** @typedef {{ target: (key: string) => Name, where: string }} Goal The new name of each key, and the path that the result names. */
 
@@ -39,8 +40,8 @@ export async function transferAll(job, bucket, selection, { target, where }, mod
       throw new Error(`Nothing was changed. For more than ${number(MOST_OBJECTS)} files, use \`${mode.tool}\`.`);
   }
 
-  /** @type {{ key: string, to: Name, isNew: boolean }[]} */
-  const moved = [];
+  /** @type {Set<Moved>} */
+  const moved = new Set();
   job.total = objects.size;
   await job.each([...objects.values()], async entry => {
     if (entry.size > MOST_BYTES) throw new Error(`It has more than 5 GiB. Use \`${mode.tool}\`.`);
@@ -49,18 +50,19 @@ export async function transferAll(job, bucket, selection, { target, where }, mod
     job.advance(1);
     job.result = `${mode.done} ${count(job.done, 'file')} to ${where}.`;
     if (!mode.deletes) return;
-    moved.push({ key: entry.key, to, isNew });
+    moved.add({ key: entry.key, to, isNew });
     job.offers.Undo ??= () => moveBack(bucket, moved);
   });
 }
 
-/** @type {(bucket: string, moved: { key: string, to: Name, isNew: boolean }[]) => void} */
+/** @type {(bucket: string, moved: Set<Moved>) => void} Removes each file that is back, so a retry has only the rest. */
 const moveBack = (bucket, moved) =>
   enqueue('Undo the move', async job => {
-    job.total = moved.length;
-    await job.each(moved, async ({ key, to, isNew }) => {
+    job.total = moved.size;
+    await job.each([...moved], async one => {
       // What the destination had before the move also stays there.
-      await transferOne(to, { bucket, key }, isNew);
+      await transferOne(one.to, { bucket, key: one.key }, one.isNew);
+      moved.delete(one);
       job.advance(1);
       job.result = `Moved ${count(job.done, 'file')} back.`;
     });
@@ -112,11 +114,15 @@ export async function isCopied(from, to) {
     const headers = head.getAllResponseHeaders().split('\r\n');
     return {
       changed: Date.parse(head.getResponseHeader('last-modified') ?? ''),
-      state: JSON.stringify([headers.filter(it => COPIED.test(it)), carriedHeaders(head), tags?.innerHTML]),
+      state: JSON.stringify([headers.filter(it => COPIED.test(it)), tags?.innerHTML]),
+      carried: carriedHeaders(head),
     };
   }
   const [source, copy] = await Promise.all([read(from), read(to)]).catch(() => []);
-  return Boolean(source && copy && source.state === copy.state && source.changed <= copy.changed);
+  if (!source || !copy) return false;
+  // The copy can have more of these headers, such as the default encryption of its bucket.
+  const isCarried = Object.entries(source.carried).every(([name, value]) => copy.carried[name] === value);
+  return isCarried && source.state === copy.state && source.changed <= copy.changed;
 }
 
 /** @param {Name} name */

@@ -9,7 +9,7 @@ import { dismiss, enqueue } from '../queue.js';
 import { path } from '../requests.js';
 import { count, number, size } from '../text.js';
 import { named } from '../widgets.js';
-import { readPage } from './feed.js';
+import { readFeed, readPage } from './feed.js';
 import { addressOf, placeOf } from './place.js';
 import { offerUndo } from './restore.js';
 
@@ -91,23 +91,22 @@ export function upload(place, files, { replaces = false, note = '' } = {}) {
       const before = replaces && place.summary.has_history && (await ifAllowed(readPage(place, {}, job.signal)));
       /** @type {Upload[]} */
       const existing = [];
-      await job.each(files, async one => {
-        if (!(await put(job, place, one, replaces)) && !one.key.endsWith('/')) {
-          existing.push(one);
-          throw new Error('It already exists, and was not replaced.');
-        }
-        rest.delete(one);
-        const done = files.length === 1 && replaces ? one.key : count(files.length - rest.size, 'file');
-        job.result = `${replaces ? 'Replaced' : 'Uploaded'} ${done}.${note}`;
-      });
-
-      if (rest.size === 0) job.offers = {};
-      if (before && rest.size < files.length) {
-        offerUndo(job, 'Undo the upload', place, {
-          goal: { from: 'history', start: { after: before.end }, until: (await readPage(place, {}, null)).end },
-          keys: files.filter(it => !rest.has(it)).map(it => place.prefix + it.key),
+      try {
+        await job.each(files, async one => {
+          if (!(await put(job, place, one, replaces)) && !one.key.endsWith('/')) {
+            existing.push(one);
+            throw new Error('It already exists, and was not replaced.');
+          }
+          rest.delete(one);
+          const done = files.length === 1 && replaces ? one.key : count(files.length - rest.size, 'file');
+          job.result = `${replaces ? 'Replaced' : 'Uploaded'} ${done}.${note}`;
         });
+      } finally {
+        if (rest.size === 0) job.offers = {};
+        const sent = files.filter(it => !rest.has(it)).map(it => place.prefix + it.key);
+        if (before && sent.length) await offerToUndo(job, place, sent, before.end);
       }
+
       if (existing.length === 0) return;
       // The settings may have changed since the page was opened.
       const current = await placeOf(place.bucket, place.prefix, job.signal);
@@ -115,6 +114,30 @@ export function upload(place, files, { replaces = false, note = '' } = {}) {
     },
     `${place.bucket}/${place.prefix}`,
   );
+}
+
+/**
+ * Offers to take back the changes of these keys since the cursor `after`. It leaves out the keys that a client has
+ * changed too, because their undo would also take back that change.
+ * @type {(job: Job, place: Place, sent: string[], after: string) => Promise<void>}
+ */
+async function offerToUndo(job, place, sent, after) {
+  const changes = new Map(sent.map(key => [key, 0]));
+  let until = after;
+  for await (const page of readFeed(place, { after }, null)) {
+    for (const { key } of page.changes) {
+      const earlier = changes.get(key);
+      if (earlier !== undefined) changes.set(key, earlier + 1);
+    }
+    until = page.cursor;
+  }
+
+  const keys = sent.filter(key => changes.get(key) === 1);
+  const goal = /** @type {const} */ ({ from: 'history', start: { after }, until });
+  if (keys.length) offerUndo(job, 'Undo the upload', place, { goal, keys });
+  for (const [key, amount] of changes) {
+    if (amount > 1) job.fail(key, 'A client has changed it too, so only the tab “History” can restore it.');
+  }
 }
 
 /** @param {Place} place */

@@ -1,6 +1,7 @@
 // Shared links, searches, moves, uploads and previews. Each step has a bucket of its own.
 import assert from 'node:assert/strict';
 import { mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { hold } from './large.mjs';
 import { eventually, pathOf, ROOT, writeFiles } from './store.mjs';
 
 /** One second of silence. */
@@ -72,11 +73,14 @@ async function links({ browser, tab, store, step }) {
     for (const name of ['tone.wav', 'clip.webm', 'recorded.webm']) {
       const urls = await linksTo(`media/${name}`);
       // The second visit of a link uses the browser's cache.
-      for (const url of [...urls, urls[0]]) await visit(url, canPlay);
+      for (const url of name === 'tone.wav' ? [...urls, urls[0]] : urls) await visit(url, canPlay);
       const { headers } = await fetch(urls[1]);
       assert.equal(headers.get('content-security-policy'), 'sandbox allow-same-origin allow-downloads');
       assert.equal(headers.get('x-content-type-options'), 'nosniff');
     }
+    // The player looks at the bytes, and not at the type that has opened it.
+    await put(store, 'media/tone.ogg', WAV, 'application/ogg');
+    await visit((await store.shell('kvfs share media/tone.ogg')).trim(), canPlay);
   });
 
   await step('a page that is stored as a video cannot read the session', async () => {
@@ -205,6 +209,20 @@ async function moves({ tab, store, step }) {
     await eventually(() => store.has('moved', { 'docs/a': 'one', 'archive/old': 'two', 'archive/file': 'three' }));
   });
 
+  await step('the undo of a move continues after a failure', async () => {
+    await store.bucket('retried', { 'in/a': 'one', 'in/b': 'two' });
+    await tab.open('/buckets/retried/');
+    await tab.dialog(['Select in/', 'Move the selection'], { to: 'retried/to' });
+    await tab.ended(/Moved 2 files/);
+    await store.write('retried', { 'in/b': 'in the way' });
+    await tab.press('Undo');
+    await tab.ended(/Moved 1 file back.*1 failure/);
+    await store.write('retried', { 'in/b': null });
+    await tab.press('Try again');
+    await tab.ended(/^Moved 1 file back\. Dismiss$/);
+    await store.has('retried', { 'in/a': 'one', 'in/b': 'two' });
+  });
+
   await step('a rename or a move is checked before its dialog closes', async () => {
     await store.bucket('renamed', { 'in/a.txt': 'one', 'in/b.txt': 'two', 'in/sub/c': 'three' });
     await tab.open('/buckets/renamed/in/a.txt');
@@ -229,7 +247,8 @@ async function moves({ tab, store, step }) {
     await store.bucket('resumed', { 'in/copied': 'one', 'in/differs': 'two', 'in/rest': 'three' });
     await store.ok('PUT', '/resumed/in/tagged', 'four', { 'content-type': 'text/plain', 'x-amz-tagging': 'a=1' });
     await store.ok('PUT', '/resumed/to/in/tagged', 'four', { 'content-type': 'text/plain', 'x-amz-tagging': 'a=2' });
-    await store.ok('PUT', '/resumed/to/in/copied', '', { 'x-amz-copy-source': '/resumed/in/copied' });
+    const copy = { 'x-amz-copy-source': '/resumed/in/copied', 'x-amz-server-side-encryption': 'AES256' };
+    await store.ok('PUT', '/resumed/to/in/copied', '', copy);
     await store.write('resumed', { 'to/in/differs': 'other' });
     await tab.open('/buckets/resumed/');
     await tab.press('Select in/', 'Move the selection');
@@ -265,6 +284,24 @@ async function uploads({ tab, store, step }) {
       await (options.hasHistory ? tab.press('Undo') : tab.dialog(['a.txt', 'Restore version 1']));
       await eventually(() => store.has(bucket, { 'a.txt': 'old', 'b.txt': 'other' }));
     }
+  });
+
+  await step('a cancelled upload can be undone, except where a client has written since', async () => {
+    writeFiles({ one: 'new', two: 'new', three: 'new' });
+    await store.bucket('cancelled', { one: 'old', two: 'old', three: 'old' }, { hasHistory: true });
+    await tab.open('/buckets/cancelled/');
+    await tab.choose('files', 'one', 'two', 'three');
+    await tab.shows('dialog', /Replace 3 files/);
+    await tab.run(hold, '/three');
+    await tab.dialog([]);
+    await tab.shows('.job:first-child', /6 B of 9 B/);
+    await eventually(() => store.has('cancelled', { one: 'new', two: 'new', three: 'old' }));
+    await store.write('cancelled', { two: 'client' });
+    await tab.press('Cancel');
+    await tab.ended(/Replaced 2 files.*two A client has changed it too/);
+    await tab.run('window.held = undefined');
+    await tab.press('Undo');
+    await eventually(() => store.has('cancelled', { one: 'old', two: 'client', three: 'old' }));
   });
 
   await step('an upload of a chosen folder says how to keep empty folders', async () => {

@@ -9,10 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::buckets::storage_policy::RewriteReport;
 
-/// The consequences of a drain that the store would accept.
+/// The consequences of a drain that the store would accept. Sending it back confirms the drain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct DrainPlan {
+    /// The address of the disk's data node.
+    pub addr: String,
     /// The protection that the drain costs.
     pub warnings: Vec<String>,
 }

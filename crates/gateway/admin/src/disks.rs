@@ -24,13 +24,15 @@ use client::HttpAdmin;
 use crate::context::{Call, Outcome};
 
 pub async fn plan_drain(call: Call, which: WhichNode, _: Nothing) -> Outcome<DrainPlan> {
-    drain_plan(&call.as_caller(), &which).await.map_err(failure)
+    let plan = drain_plan(&call.as_caller(), which.addr).await;
+    plan.map_err(failure)
 }
 
-pub async fn start_drain(call: Call, _: Nothing, which: WhichNode) -> Outcome<NodeInfo> {
+pub async fn start_drain(call: Call, _: Nothing, accepted: DrainPlan) -> Outcome<NodeInfo> {
     let admin = call.as_caller();
-    drain_plan(&admin, &which).await.map_err(failure)?;
-    let drain = NodeDrain::new(&which.addr, true);
+    let current = drain_plan(&admin, accepted.addr).await.map_err(failure)?;
+    plan::check_accepted(&current.warnings, &accepted.warnings)?;
+    let drain = NodeDrain::new(&current.addr, true);
     admin.send(&DRAIN_NODE, &drain).await.map_err(failure)
 }
 
@@ -46,11 +48,12 @@ pub async fn advance_removal(
     removal::advance(&call, step).await.map_err(failure)
 }
 
-async fn drain_plan(admin: &HttpAdmin, which: &WhichNode) -> Result<DrainPlan, AdminError> {
+async fn drain_plan(admin: &HttpAdmin, addr: String) -> Result<DrainPlan, AdminError> {
     let nodes = admin.fetch(&STATUS).await?.nodes;
-    let disk = plan::find(&nodes, &which.addr)?;
+    let disk = plan::find(&nodes, &addr)?;
     let warning = drain::forecast(admin, std::slice::from_ref(disk)).await?;
     Ok(DrainPlan {
+        addr,
         warnings: Vec::from_iter(warning),
     })
 }

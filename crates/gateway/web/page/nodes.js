@@ -41,7 +41,7 @@ const drain = ({ addr, disk }) => preview(`Drain ${disk ?? addr}?`, async signal
     action: withCost(`Drain ${disk ?? addr}`, moves),
     isDanger: plan.warnings.length > 0,
     command: diskCommand('drain', { addr, disk }),
-    run: () => admin('POST', 'drain', { addr }).then(refresh, error => {
+    run: () => admin('POST', 'drain', plan).then(refresh, error => {
       if (error.code !== 'stripes-too-wide' || !disk) throw error;
       throw new Error(`${error.message} Or choose Remove, which offers to convert the objects.`);
     }),

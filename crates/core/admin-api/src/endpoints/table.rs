@@ -206,9 +206,10 @@ endpoints! {
     /// Returns what the drain of a disk would cost, or the reason why it must not begin.
     PLAN_DRAIN: GET "/v1/admin/drain" (WhichNode, Nothing) -> DrainPlan,
         by: Gateway, timeout: LONG, needs: Operate;
-    /// Checks the plan of a drain again, and begins the drain.
-    START_DRAIN: POST "/v1/admin/drain" (Nothing, WhichNode) -> NodeInfo,
-        by: Gateway, timeout: LONG, example: ADDRESS, needs: Operate;
+    /// Begins a drain, unless it would cost more than its plan says.
+    START_DRAIN: POST "/v1/admin/drain" (Nothing, DrainPlan) -> NodeInfo,
+        by: Gateway, timeout: LONG, example: r#"{"addr": "host:port", "warnings": []}"#,
+        needs: Operate;
     /// Returns what the removal of a disk or a server would cost, and its first step.
     PLAN_REMOVAL: GET "/v1/admin/removal" (RemovalTarget, Nothing) -> RemovalPlan,
         by: Gateway, timeout: LONG, needs: Operate;

@@ -162,16 +162,31 @@ impl Conversion {
         Some(self.change.as_ref()?.setting.to_string())
     }
 
-    /// Gives the store the setting with which the objects are rewritten.
-    pub(super) async fn change_setting(&self, admin: &HttpAdmin) -> Result<(), AdminError> {
-        if let Some(Change { setting, usual }) = &self.change {
-            let new = NewRedundancy {
-                setting: setting.to_string(),
-                is_interim: usual.is_some(),
-            };
-            admin.send(&SET_STORE_REDUNDANCY, &new).await?;
+    /// Gives the store the setting with which the objects are rewritten. If they would not fit on
+    /// the disks, restores the earlier setting and fails. Returns a warning if that is uncertain.
+    pub(super) async fn change_setting(
+        &self,
+        call: &Call,
+        admin: &HttpAdmin,
+    ) -> Result<Option<String>, AdminError> {
+        let Some(Change { setting, usual }) = &self.change else {
+            return rewrite::check_space(call).await;
+        };
+        let before = admin.fetch(&STORE_REDUNDANCY).await?;
+        let new = NewRedundancy {
+            setting: setting.to_string(),
+            is_interim: usual.is_some(),
+        };
+        admin.send(&SET_STORE_REDUNDANCY, &new).await?;
+
+        // The estimate uses the store's current setting, so it cannot come first.
+        let checked = rewrite::check_space(call).await;
+        if checked.is_err() {
+            for request in restoring(before) {
+                admin.send(&SET_STORE_REDUNDANCY, &request).await?;
+            }
         }
-        Ok(())
+        checked
     }
 }
 
@@ -232,6 +247,18 @@ pub(super) async fn blocking_uploads(call: &Call) -> String {
     }
 }
 
+/// Returns the requests that give the store the settings of `report` again.
+fn restoring(report: RedundancyReport) -> Vec<NewRedundancy> {
+    let Some(usual) = report.usual_setting else {
+        return vec![NewRedundancy::lasting(report.setting)];
+    };
+    let interim = NewRedundancy {
+        setting: report.setting,
+        is_interim: true,
+    };
+    vec![NewRedundancy::lasting(usual), interim]
+}
+
 /// Returns the setting for the conversion, and whether the store can return to its usual setting
 /// afterwards. If the objects fit in no form, returns the bytes that lack space.
 fn choose(facts: &Facts<'_>) -> Result<(StoreRedundancy, bool), u64> {
@@ -265,6 +292,24 @@ mod tests {
     use super::*;
 
     const GIB: u64 = 1 << 30;
+
+    #[test]
+    fn refused_conversion_restores_the_usual_and_the_interim_setting() {
+        let cases = [
+            ("auto", None, vec![("auto", false)]),
+            ("4+2", Some("auto"), vec![("auto", false), ("4+2", true)]),
+        ];
+        for (setting, usual, expected) in cases {
+            let requests = restoring(RedundancyReport {
+                setting: setting.into(),
+                usual_setting: usual.map(String::from),
+                ..RedundancyReport::default()
+            });
+            let sent = requests.iter();
+            let sent = sent.map(|new| (new.setting.as_str(), new.is_interim));
+            assert_eq!(Vec::from_iter(sent), expected);
+        }
+    }
 
     #[test]
     fn conversion_prefers_the_code_that_the_usual_setting_chooses_next() {

@@ -58,6 +58,22 @@ pub async fn plan(admin: &HttpAdmin, target: RemovalTarget) -> Result<RemovalPla
     })
 }
 
+/// Fails if the `current` plan has a warning that the user has not accepted.
+pub fn check_accepted(current: &[String], accepted: &[String]) -> Result<(), AdminError> {
+    if current.iter().all(|warning| accepted.contains(warning)) {
+        Ok(())
+    } else {
+        Err(outdated())
+    }
+}
+
+/// Returns the error for a plan that no longer fits the store.
+pub fn outdated() -> AdminError {
+    let why = "the store has changed since this plan was made, so nothing was changed. Begin again \
+        to see the current plan";
+    AdminError::Conflict(why.into())
+}
+
 /// Returns the node with this address.
 pub fn find<'a>(nodes: &'a [NodeInfo], addr: &str) -> Result<&'a NodeInfo, AdminError> {
     nodes.iter().find(|node| node.addr == addr).ok_or_else(|| {

@@ -15,7 +15,7 @@ use domain::registry::NodeState;
 use domain::view::Health;
 
 use super::conversion::{self, Conversion};
-use super::rewrite::{self, Rewrites};
+use super::rewrite::Rewrites;
 use super::{drain, plan};
 use crate::context::Call;
 
@@ -74,9 +74,9 @@ impl Removal<'_> {
     /// Begins the drain, or offers a conversion if the stripes are too wide for the other disks.
     async fn begin(&self, accepted: &[String]) -> Advanced {
         let current = plan::plan(&self.admin, self.step.target.clone()).await?;
-        let has_new_warning = current.warnings.iter().any(|now| !accepted.contains(now));
-        if has_new_warning || current.first.disks != self.step.disks {
-            return Err(outdated());
+        plan::check_accepted(&current.warnings, accepted)?;
+        if current.first.disks != self.step.disks {
+            return Err(plan::outdated());
         }
 
         let disks = self.disks().await?;
@@ -111,7 +111,8 @@ impl Removal<'_> {
         let conversion = conversion
             .ok()
             .filter(|conversion| conversion.setting() == accepted && !disks.is_empty())
-            .ok_or_else(outdated)?;
+            .ok_or_else(plan::outdated)?;
+        let warning = conversion.change_setting(self.call, &self.admin).await?;
 
         // The old stripes cannot be deleted while the store still waits for one of their disks.
         for disk in &disks {
@@ -120,7 +121,6 @@ impl Removal<'_> {
                 self.admin.send(&LOSE_NODE, &lose).await?;
             }
         }
-        conversion.change_setting(&self.admin).await?;
         let stage = RemovalStage::Rewrite {
             after: None,
             running: Vec::new(),
@@ -130,7 +130,7 @@ impl Removal<'_> {
             },
         };
         Ok(RemovalProgress {
-            warning: rewrite::check_space(self.call).await?,
+            warning,
             ..self.then(stage)
         })
     }
@@ -340,12 +340,6 @@ impl Removal<'_> {
             ..RemovalProgress::default()
         }
     }
-}
-
-fn outdated() -> AdminError {
-    let why = "the store has changed since this removal was planned, so nothing was changed. \
-        Begin the removal again to see the current plan";
-    AdminError::Conflict(why.into())
 }
 
 /// Returns whether a disk is down, and the store still expects it to return.

@@ -105,6 +105,12 @@ fn disks_are_drained_and_removed() {
 }
 
 #[test]
+#[ignore = "soak test"]
+fn disks_are_drained_and_removed_soak() {
+    scenario::run(NEEDS, async { run("disks", Scale::Soak) });
+}
+
+#[test]
 fn pages_are_accessible() {
     scenario::run(NEEDS, async { run("console", Scale::Test) });
 }

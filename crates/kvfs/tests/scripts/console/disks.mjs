@@ -17,7 +17,7 @@ const DISKS = [
 const large = (name, number) =>
   Object.fromEntries(Array.from({ length: number }, (_, nth) => [`${name}${nth}`, randomBytes(2 << 20)]));
 
-export async function disks({ tab, store, step }) {
+export async function disks({ tab, store, step, isLong }) {
   const start = (nth, more) => store.start(nth, { disks: DISKS[nth], ...SETTINGS, ...more });
   await start(0);
   await Promise.all([start(1), start(2)]);
@@ -175,5 +175,31 @@ export async function disks({ tab, store, step }) {
     await tab.press(`Drain ${diskOf('gamma', 2).disk}`);
     await tab.shows('dialog', /would find no room/);
     assert.equal(await tab.count('dialog .main'), 0);
+  });
+  if (!isLong) return;
+
+  await step('a removal converts the objects only after a second confirmation', async () => {
+    await store.kill(2);
+    await start(2);
+    await store.reaches('safe');
+    await store.shell(`kvfs disk remove ${diskOf('beta', 3).disk}`);
+    const { disk } = diskOf('beta', 2);
+    await open('/servers');
+    await tab.dialog(`Drain ${disk}`, {}, { refusal: /choose Remove/ });
+    await tab.dialog(`Remove ${disk}`, {}, { result: /Convert the objects/ });
+    assert.equal((await store.admin('GET', 'servers/redundancy')).ec, '4+2');
+
+    await tab.press(`Remove ${disk}`);
+    await tab.press(await tab.shows('dialog .main', /^Remove/));
+    await tab.press('Convert and remove');
+    await tab.shows('.notice', new RegExp(`${disk} was removed.*converted objects`));
+    assert.equal((await status()).data.stripes, 0);
+  });
+
+  await step('a server is removed', async () => {
+    await open('/servers');
+    await tab.dialog('Remove the server gamma');
+    await tab.shows('.notice', /gamma was removed\. You can switch it off\. Now two servers are left/);
+    await tab.shows('h1', /^2 servers/);
   });
 }

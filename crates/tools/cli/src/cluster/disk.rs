@@ -108,10 +108,11 @@ impl Disk {
                     return node::node_drain(session, &address, wait, DrainRequest::Undo).await;
                 }
                 let plan = admin.query(&PLAN_DRAIN, &WhichNode::new(&address)).await;
-                for warning in plan.map_err(of_plan)?.warnings {
+                let plan = plan.map_err(of_plan)?;
+                for warning in &plan.warnings {
                     eprintln!("warning: {warning}");
                 }
-                node::node_drain(session, &address, wait, DrainRequest::Planned).await
+                node::node_drain(session, &address, wait, DrainRequest::Planned(plan)).await
             }
             Self::Lose(lose) => lose.run(session).await,
             Self::Relabel { disk, labels } => {

@@ -9,6 +9,7 @@ use admin_api::endpoints::{
     ADD_NODE, DRAIN_NODE, LABEL_NODE, LOSE_NODE, MOVE_NODE, REMOVE_NODE, REPLACE_NODE, START_DRAIN,
     STATUS,
 };
+use admin_api::removal::DrainPlan;
 use admin_api::status::warning::{Warning, WarningCode};
 use admin_api::status::{ClusterStatus, NodeInfo};
 use anyhow::{Context, Result, bail};
@@ -308,10 +309,9 @@ async fn node_move(session: &mut Session<'_>, addr: &str, to: &str) -> Result<()
 }
 
 /// The request that begins or stops a drain.
-#[derive(Clone, Copy)]
 pub(super) enum DrainRequest {
     /// A server checks its plan, and begins the drain.
-    Planned,
+    Planned(DrainPlan),
     /// The coordinator begins the drain. This needs no gateway, which separate roles may lack.
     Direct,
     Undo,
@@ -357,8 +357,8 @@ async fn drain(
     request: DrainRequest,
 ) -> Result<NodeInfo> {
     let mut node = match request {
-        DrainRequest::Planned => {
-            let started = admin.send(&START_DRAIN, &WhichNode::new(addr)).await;
+        DrainRequest::Planned(plan) => {
+            let started = admin.send(&START_DRAIN, &plan).await;
             started.map_err(super::of_plan)?
         }
         DrainRequest::Direct => admin.send(&DRAIN_NODE, &NodeDrain::new(addr, true)).await?,

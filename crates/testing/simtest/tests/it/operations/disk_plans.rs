@@ -1,11 +1,11 @@
 //! The server's plans for draining and removing disks, and what the store reports about disks.
 
 use admin_api::diagnostics::EventInfo;
-use admin_api::endpoints::requests::{AccessKeySwitch, NodeDrain, WhichNode};
+use admin_api::endpoints::requests::{AccessKeySwitch, NodeDrain};
 use admin_api::endpoints::{
     ADVANCE_REMOVAL, DRAIN_NODE, PLAN_REMOVAL, PLAN_REPAIRS, START_DRAIN, STATUS, SWITCH_ACCESS_KEY,
 };
-use admin_api::removal::{RemovalStep, RemovalTarget};
+use admin_api::removal::{DrainPlan, RemovalStep, RemovalTarget};
 use admin_api::repair::WhatIf;
 use admin_api::{AdminCode, AdminError};
 use domain::registry::NodeState;
@@ -41,7 +41,7 @@ fn drain_never_converts_objects() {
         until(&site, 0, |status| status.data.stripes > 0).await;
 
         let admin = site.clients[0].admin();
-        let refused = admin.send(&START_DRAIN, &WhichNode::new(SECOND_DISK)).await;
+        let refused = admin.send(&START_DRAIN, &harmless_drain(SECOND_DISK)).await;
         assert_eq!(refused.unwrap_err().code(), Some(AdminCode::StripesTooWide));
         expect(&site, 0, "kvfs cluster redundancy", 0, "4+2").await;
     })
@@ -79,7 +79,7 @@ fn drain_does_not_begin_if_its_key_is_revoked_during_the_forecast() {
 
         // The forecast probes all disks, so it waits for a server that is cut off.
         site.isolate(if site.leads(2) { 1 } else { 2 });
-        let disk = WhichNode::new(SECOND_DISK);
+        let disk = harmless_drain(SECOND_DISK);
         let (drained, ()) = tokio::join!(admin.send(&START_DRAIN, &disk), async {
             pass(SECOND / 5).await;
             let off = AccessKeySwitch {
@@ -95,6 +95,26 @@ fn drain_does_not_begin_if_its_key_is_revoked_during_the_forecast() {
         );
         let nodes = site.status(0).await.unwrap().nodes;
         assert!(nodes.iter().all(|node| node.state == NodeState::In));
+    })
+}
+
+#[test]
+fn drain_does_not_begin_with_a_warning_that_was_not_shown() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[3, 3, 2])).await;
+        expect(&site, 0, "kvfs cluster redundancy 4+2", 0, "").await;
+        assert!(put_large(&site, 0).await);
+        until(&site, 0, |status| status.data.stripes > 0).await;
+        until_verdict(&site, 0, HealthCode::Safe).await;
+
+        let admin = site.clients[0].admin();
+        let outdated = harmless_drain("2.server3.kvfs:9002");
+        let refused = admin.send(&START_DRAIN, &outdated).await;
+        assert!(
+            matches!(&refused, Err(AdminError::Conflict(why)) if why.contains("has changed")),
+            "{refused:?}"
+        );
+        expect(&site, 0, "kvfs disk drain server3:2", 0, "being moved").await;
     })
 }
 
@@ -228,6 +248,13 @@ async fn with_garbage(shape: Shape) -> Site {
     }
     until(&site, 0, |status| status.garbage >= 10).await;
     site
+}
+
+fn harmless_drain(addr: &str) -> DrainPlan {
+    DrainPlan {
+        addr: addr.into(),
+        warnings: Vec::new(),
+    }
 }
 
 async fn first_step(site: &Site, addr: &str) -> RemovalStep {

@@ -4,7 +4,7 @@ import { randomBytes } from 'node:crypto';
 import { readdirSync, rmSync, statSync } from 'node:fs';
 import { eventually, ROOT } from './store.mjs';
 
-const SETTINGS = { KVFS_REBALANCE_AFTER: '0s', KVFS_SEGMENTS: 'false' };
+const SETTINGS = { KVFS_REBALANCE_AFTER: '0s', KVFS_GC_INTERVAL: '500ms', KVFS_SEGMENTS: 'false' };
 
 /** The third server has two disks, so each of them has a shard of every stripe in 4+2. */
 const DISKS = [

@@ -1,4 +1,4 @@
-// Opens the pages wide and narrow, as root and as a reader. axe-core must find nothing, and each must fit its window.
+// Opens the pages wide and narrow, as root, as a reader and as a writer. axe-core must find nothing, and each must fit its window.
 //
 // The soak test has all pages, also dark, in an empty store and with a dead server. `crowded` has 50,000 objects.
 import assert from 'node:assert/strict';
@@ -42,6 +42,9 @@ const VIEWS = {
   servers: ['/servers'],
   activity: ['/activity'],
 };
+
+/** The views of a user who may only write to one folder. */
+const OF_WRITER = ['buckets', 'top', 'files', 'object', 'history', 'copy', 'delete', 'rights', 'settings', 'users'];
 
 /** Returns functions that check the open view and others, and the list of what they find. */
 function inspector({ tab, step, isLong }, views) {
@@ -139,6 +142,9 @@ export async function looks(context) {
     await visit('operator', ['buckets', 'settings', 'keys', 'trace', 'servers']);
     assert.match(await tab.text('main'), /Drain/);
   }
+
+  await tab.signIn(await store.user('wim', '--write photos/iceland/'));
+  await visit('writer', isLong ? OF_WRITER : ['rights']);
 
   await tab.signIn(reader);
   await visit('reader', isLong ? ['buckets', 'top', 'files', 'object', 'history', 'rights', 'settings'] : ['files']);

@@ -56,7 +56,7 @@ export async function load(place, access) {
   const item = ({ prefix: name, rights }) => html`<li><p class="share">
     <span><strong>${name ? named(name) : 'The whole bucket'}</strong> ${verbsOf(rights)}</span>
     ${when(mayChange && name.endsWith('/'), () =>
-      quiet('Make private', () => makePrivate(place, name), `Make ${visible(name)} private`),
+      quiet('Make private', () => makePrivate(place, name), `Make private: ${visible(name)}`),
     )}</p></li>`;
   const state = () => {
     if (folders.length) {

@@ -118,7 +118,7 @@ async function folders({ tab, store, step, status, publishByHand }) {
     await tab.press('Make public');
     await tab.shows(PUBLIC, /img\/ read Make private pub\/ read Make private/);
     await tab.inspect('public-folders');
-    await tab.dialog('Make pub/ private');
+    await tab.dialog('Make private: pub/');
     assert.deepEqual(await statuses('www'), [403, 200, 403]);
     await store.shell(tab.command.replace('pub/', 'img/'));
     assert.deepEqual(await statuses('www'), [403, 403, 403]);

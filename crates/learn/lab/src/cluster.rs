@@ -127,6 +127,23 @@ impl Simulated {
         Ok(output(i32::from(!is_complete), text))
     }
 
+    fn begin_boot(&mut self, who: demos::ProcessId) -> Result<(), DemoError> {
+        let (cluster, machines) = (self.cluster()?, self.machines(who));
+        if machines
+            .iter()
+            .any(|machine| !cluster.power().all().contains(machine))
+        {
+            return Err(not_here(&format!("start {who}")));
+        }
+        if self.is_running(who) {
+            return Err(DemoError::usage(format!("{who} is already running")));
+        }
+        self.known.insert(who);
+        let boot = tokio::spawn(async move { cluster.boot_all(&machines).await });
+        self.starting.insert(who, boot);
+        Ok(())
+    }
+
     fn is_running(&self, who: demos::ProcessId) -> bool {
         let Ok(cluster) = self.cluster() else {
             return false;
@@ -179,20 +196,18 @@ impl demos::Cluster for Simulated {
         cluster.boot_all(&machines).await.map_err(broken)
     }
 
+    async fn start(&mut self, who: demos::ProcessId) -> Result<(), DemoError> {
+        self.begin_boot(who)?;
+        self.until_ready(who).await
+    }
+
     fn spawn(&mut self, who: demos::ProcessId) -> Result<(), DemoError> {
-        let (cluster, machines) = (self.cluster()?, self.machines(who));
-        if machines
-            .iter()
-            .any(|machine| !cluster.power().all().contains(machine))
-        {
-            return Err(not_here(&format!("start {who}")));
+        self.begin_boot(who)?;
+        // The story continues while this process waits to become ready, so show it as running.
+        let cluster = self.cluster()?;
+        for machine in self.machines(who) {
+            cluster.options().recorder.started_process(machine);
         }
-        if self.is_running(who) {
-            return Err(DemoError::usage(format!("{who} is already running")));
-        }
-        self.known.insert(who);
-        let boot = tokio::spawn(async move { cluster.boot_all(&machines).await });
-        self.starting.insert(who, boot);
         Ok(())
     }
 

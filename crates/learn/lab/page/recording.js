@@ -220,9 +220,17 @@ function apply(state, event, x, nth) {
   }
 }
 
-/** Returns the chunks that changed last, in the order in which they were first seen, and the number of the others. */
-export function rowsOf(state) {
-  const all = [...state.touched].sort((a, b) => b[1] - a[1]).map(([chunk]) => chunk);
+/**
+ * Returns the chunks to show, in the order in which they were first seen, and the number of the others. They are the
+ * damaged ones and those that changed last. Chunks that are gone from all disks give way to those that exist.
+ */
+export function rowsOf(state, needed) {
+  const inState = (...states) =>
+    new Set([...state.copies].filter(([, copy]) => states.includes(copy)).map(([name]) => name.split(' ')[0]));
+  const [damaged, present] = [inState('damaged'), inState('held', 'writing')];
+  const newest = [...state.touched].sort((a, b) => b[1] - a[1]).map(([chunk]) => chunk);
+  const rank = chunk => (chunk === newest[0] || damaged.has(chunk) ? 0 : present.has(chunk) || needed.has(chunk) ? 1 : 2);
+  const all = newest.toSorted((a, b) => rank(a) - rank(b));
   const chosen = new Set(all.slice(0, ROWS));
   return { rows: [...state.touched.keys()].filter(chunk => chosen.has(chunk)), others: Math.max(0, all.length - ROWS) };
 }

@@ -32,8 +32,8 @@ export function layout(recording, width) {
 
 /** Returns the picture of the cluster in `state` at place `x`. */
 export function stage(recording, state, x, at) {
-  const { rows, others } = rowsOf(state);
   const needed = neededChunks(state);
+  const { rows, others } = rowsOf(state, needed);
   return svg`<svg class="stage" width=${at.width} height=${at.height} role="img" aria-label=${summary(recording, state, needed)}>
     ${box(at, 'client', 'a program')}
     ${recording.gateways.map(name => box(at, name, 'takes requests', state.up.get(name)?.up === false))}

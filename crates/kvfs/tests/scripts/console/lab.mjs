@@ -37,6 +37,9 @@ export async function lab({ browser, tab, step, isLong }) {
         assert.deepEqual(off.sort(), [...killed].sort(), lines.join('\n'));
       }
       assert.deepEqual((await drawnAs(tab, '.name.dead')).sort(), [...killed].sort());
+      assert(await tab.count('.stage .held'), 'the disks look empty');
+      const damaged = /the (\d+) that the story has damaged/.exec(await tab.text('.lines'))?.[1] ?? 0;
+      assert.equal(await tab.count('.stage .damaged'), Number(damaged));
       // Only a damaged file justifies a warning beside a chunk.
       if (!(await tab.count('.stage .damaged'))) assert.deepEqual(await drawnAs(tab, '.count.risk'), []);
     });

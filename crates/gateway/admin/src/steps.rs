@@ -6,6 +6,7 @@
 //! and names the caller in the events.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use admin_api::endpoints::{ADVANCE_REMOVAL, START_DRAIN};
 use axum::Router;
@@ -16,6 +17,7 @@ use axum::response::Response;
 use bootstrap::respond::{Respond, Service};
 use client::HttpAdmin;
 use futures_util::future::BoxFuture;
+use platform::request_id;
 use s3::service::AdminCaller;
 
 /// The way from a handler back to the admin API of its gateway.
@@ -37,6 +39,7 @@ pub(crate) struct Sender {
     holder_of_key: Option<AdminCaller>,
     peer: Option<ConnectInfo<SocketAddr>>,
     agent: Option<HeaderValue>,
+    request_id: Option<Arc<str>>,
 }
 
 struct OnBehalf {
@@ -67,6 +70,7 @@ impl Sender {
             holder_of_key: parts.extensions.get().cloned(),
             peer: parts.extensions.get().copied(),
             agent: parts.headers.get(header::USER_AGENT).cloned(),
+            request_id: request_id::current(),
         }
     }
 }
@@ -85,6 +89,7 @@ impl Respond for OnBehalf {
         if let Some(agent) = sender.agent {
             request.headers_mut().insert(header::USER_AGENT, agent);
         }
-        self.next.respond(request)
+        let response = self.next.respond(request);
+        Box::pin(request_id::scope(sender.request_id, response))
     }
 }

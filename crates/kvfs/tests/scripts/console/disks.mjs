@@ -1,8 +1,8 @@
 // Draining and removing disks on the Servers page, and what Activity says about disks and servers.
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import { readdirSync, rmSync, statSync } from 'node:fs';
-import { eventually, ROOT } from './store.mjs';
+import { readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
+import { eventually, HOST, ROOT } from './store.mjs';
 
 const SETTINGS = { KVFS_REBALANCE_AFTER: '0s', KVFS_GC_INTERVAL: '500ms', KVFS_SEGMENTS: 'false' };
 
@@ -19,7 +19,7 @@ const large = (name, number) =>
 
 export async function disks({ tab, store, step, isLong }) {
   const start = (nth, more) => store.start(nth, { disks: DISKS[nth], ...SETTINGS, ...more });
-  await start(0);
+  await start(0, { KVFS_S3_AUDIT_LOG: 'audit.log' });
   await Promise.all([start(1), start(2)]);
   await store.shell('kvfs cluster redundancy 4+2');
   await store.reaches('safe');
@@ -131,6 +131,16 @@ export async function disks({ tab, store, step, isLong }) {
     await tab.fill({ search: diskOf('alpha', 3).disk });
     await tab.shows('.events', /was removed/);
   });
+
+  await step('the audit log has the steps of a drain and a removal, with their caller', () =>
+    eventually(() => {
+      const lines = readFileSync(`${store.home}/alpha/audit.log`, 'utf8').trim().split('\n').map(JSON.parse);
+      for (const request of ['POST /v1/admin/dns/drain', 'POST /v1/admin/gc/run', 'DELETE /v1/admin/dns']) {
+        const { access_key, address, id } = lines.find(line => line.resource === request);
+        assert.deepEqual([access_key, address], [ROOT.id, HOST], request);
+        assert.notEqual(id, '-', request);
+      }
+    }));
 
   await step('a backup that has never run does not count', async () => {
     await store.shell(`kvfs --client ${store.home}/alpha/kvfs-data/client.toml backup add idle > idle.key`);

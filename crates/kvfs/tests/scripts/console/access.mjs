@@ -284,7 +284,11 @@ async function failures({ tab, store, step, status, policyOf, iam, publishByHand
 
     assert.equal((await plan('guarded', 'bucket-access', { read: [{ kind: 'user', name: 'absent' }] })).status, 403);
     assert.match(await store.shell('kvfs trace --status 403'), /PutBucketPolicy.*guarded/);
-    const forFile = await plan('', 'permissions', { kind: 'User', name: 'ida', grant: { 'guarded/hr/pay.txt': 'read' } });
+    const forFile = await plan('', 'permissions', {
+      kind: 'User',
+      name: 'ida',
+      grant: { 'guarded/hr/pay.txt': 'read' },
+    });
     assert.deepEqual(JSON.parse(forFile.text).warnings, []);
   });
 }

@@ -22,5 +22,4 @@ pub(crate) mod sign;
 pub(crate) mod stat;
 pub(crate) mod tag;
 pub mod target;
-mod unicode;
 mod upload_api;

@@ -9,10 +9,10 @@ use bootstrap::sizes;
 use jiff::Timestamp;
 use s3_wire::pattern::matches;
 use transfer::files::Labels;
+use unicode_normalization::UnicodeNormalization;
 
 use super::attributes::{is_list, split_pair};
 use super::ranking::{MAX_SORTED, Order};
-use super::unicode::nfc;
 use crate::errors::WrongUsage;
 use crate::moment::{Moment, duration_unless_time};
 
@@ -146,6 +146,7 @@ impl Search {
             } else {
                 last_part
             };
+            let nfc = |text: &str| text.nfc().collect::<String>();
             // An exact match counts too, because `*` can stand for a mark that NFC would combine
             // with the letter before it.
             matches(pattern, name) || matches(&nfc(pattern), &nfc(name))

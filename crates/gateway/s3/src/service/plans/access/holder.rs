@@ -106,7 +106,7 @@ async fn is_object(steps: &Steps<'_>, name: &str) -> Result<bool> {
         query: &[("prefix", key), ("max-keys", "1"), ("encoding-type", "url")],
         ..Step::default()
     };
-    // The answer only adds a warning, so a refused list does not stop the plan.
+    // The response only adds a warning, so a refused list does not stop the plan.
     let Ok(list) = steps.s3(first).await else {
         return Ok(false);
     };

@@ -140,7 +140,8 @@ export async function disks({ tab, store, step, isLong }) {
         assert.deepEqual([access_key, address], [ROOT.id, HOST], request);
         assert.notEqual(id, '-', request);
       }
-    }));
+    }),
+  );
 
   await step('a backup that has never run does not count', async () => {
     await store.shell(`kvfs --client ${store.home}/alpha/kvfs-data/client.toml backup add idle > idle.key`);

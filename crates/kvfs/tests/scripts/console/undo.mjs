@@ -98,7 +98,7 @@ export async function undo({ tab, store, step }) {
         if (String(body).includes('"steps"')) batches += 1;
         if (batches < 2) send.call(this, body);
       };
-      addEventListener('beforeunload', event => event.stopImmediatePropagation(), { capture: true });
+      BeforeUnloadEvent.prototype.preventDefault = () => {};
     });
     await tab.press('Restore 65 files');
     await tab.shows('.job', /64 of 65/);

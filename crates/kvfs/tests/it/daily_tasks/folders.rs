@@ -50,6 +50,8 @@ fn a_folder_is_tagged_listed_and_published() {
         let found = paths.map(|path| wait(site.servers[0].probe(path)).0);
         assert_eq!(found, expected, "{flags}");
     }
+    shell.run("bucket access www --read public");
+    shell.says("bucket access www --private", 0, "remove the statement");
     shell.says("bucket access www --read bob --folder a", 2, "user add");
     shell.says("keys list --all --output json", 0, "built in");
 

@@ -24,6 +24,7 @@ use super::info;
 use crate::access_plans;
 use crate::bucket_settings::Settings;
 use crate::errors::WrongUsage;
+use crate::output::terminal::OneLine;
 use crate::session::Session;
 
 /// Show who may use a bucket, and why. With options, change it.
@@ -105,6 +106,12 @@ impl Access {
             None => settings.policy().await?,
             Some(change) => {
                 let plan = access_plans::apply(&s3, &self.bucket, &change, false).await?;
+                // These two options remove statements that the command line does not name.
+                if self.private || self.block_public {
+                    for change in &plan.changes {
+                        eprintln!("done: {}", OneLine(change));
+                    }
+                }
                 if let Some(remaining) = plan.result.remaining.first() {
                     bail!(self.still_has_access(remaining));
                 }

@@ -14,7 +14,7 @@ use http::{HeaderMap, Method};
 
 use super::address::Address;
 use super::error::{Code, Result, S3Error};
-use super::{plans, query};
+use super::query;
 
 /// Declares the operations, so that each name is written once.
 macro_rules! operations {
@@ -215,7 +215,7 @@ const READ: &[&str] = &[
 #[rustfmt::skip]
 const ROUTES: &[Route] = &[
     (Method::GET, On::Service, "", Operation::ListBuckets, PAGE_BUCKETS),
-    (Method::PUT, On::Service, plans::PARAMETER, Operation::RunPlan, &["name"]),
+    (Method::PUT, On::Service, "kvfs-plan", Operation::RunPlan, &["name"]),
 
     (Method::PUT, On::Bucket, "", Operation::CreateBucket, &[]),
     (Method::DELETE, On::Bucket, "", Operation::DeleteBucket, &[]),
@@ -232,7 +232,7 @@ const ROUTES: &[Route] = &[
     (Method::GET, On::Bucket, "changes", Operation::ListChanges, CHANGES),
     (Method::PUT, On::Bucket, "changes", Operation::MoveMirror, MIRROR),
     (Method::POST, On::Bucket, "revert", Operation::RevertChanges, &["prefix"]),
-    (Method::PUT, On::Bucket, plans::PARAMETER, Operation::RunPlan, &["name"]),
+    (Method::PUT, On::Bucket, "kvfs-plan", Operation::RunPlan, &["name"]),
     (Method::GET, On::Bucket, "kvfs-replicas", Operation::GetReplicaTarget, TARGET),
     (Method::POST, On::Bucket, "kvfs-replicas", Operation::PutReplicas, REPLICAS),
     (Method::POST, On::Bucket, "kvfs-pairing", Operation::PairBucket, PAIRING),

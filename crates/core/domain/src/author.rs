@@ -50,7 +50,7 @@ impl Author {
 pub enum Principal {
     /// A client without a signature.
     Anonymous,
-    /// An account, with one of its own keys.
+    /// An account other than that of the administrator, with one of its own keys.
     Account {
         /// Its name.
         name: String,
@@ -62,6 +62,8 @@ pub enum Principal {
     User(Member),
     /// A role within an account.
     Role(Member),
+    /// The account of the administrator, which cannot be removed, with one of its own keys.
+    Administrator,
 }
 
 /// A user or a role.

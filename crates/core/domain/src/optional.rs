@@ -29,7 +29,7 @@ macro_rules! optional_fields {
         }
 
         const _: () = {
-            use serde::de::Error;
+            use serde::de::{Error, SeqAccess, Visitor};
             use serde::ser::SerializeSeq;
             use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -55,10 +55,24 @@ macro_rules! optional_fields {
                 }
             }
 
+            struct FieldsVisitor;
+
             impl<'de> Deserialize<'de> for $name {
                 fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                    let mut record = Self::default();
-                    for field in Vec::<Field>::deserialize(deserializer)? {
+                    deserializer.deserialize_seq(FieldsVisitor)
+                }
+            }
+
+            impl<'de> Visitor<'de> for FieldsVisitor {
+                type Value = $name;
+
+                fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                    f.write_str("a list of optional fields")
+                }
+
+                fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<$name, A::Error> {
+                    let mut record = $name::default();
+                    while let Some(field) = list.next_element::<Field>()? {
                         match field {
                             $(Field::$variant(value) => {
                                 if record.$field.replace(value).is_some() {

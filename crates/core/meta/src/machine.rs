@@ -458,7 +458,8 @@ impl<'a> Machine<'a> {
         row: &BodyRow,
         extent: Vec<u8>,
     ) -> Result<(), CommandError> {
-        let value = [codec::encode(row), extent].concat();
+        let mut value = codec::encode(row);
+        value.extend(extent);
         self.put_bytes(Table::Bodies, &keys::position(id), &value)
     }
 

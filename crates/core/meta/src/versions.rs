@@ -335,7 +335,7 @@ impl Machine<'_> {
             Versioning::Enabled | Versioning::Suspended => self.number_version(name, &mut row)?,
         };
 
-        self.retire_current(name)?;
+        self.retire_under(name, versioning)?;
         self.insert_row(name, at, &row, true)?;
         Ok(row.id(at))
     }
@@ -367,6 +367,15 @@ impl Machine<'_> {
     /// `history`.
     pub(crate) fn retire_current(&mut self, name: &ObjectName) -> Result<(), CommandError> {
         let versioning = bucket_info(&*self.tables, &name.bucket)?.versioning;
+        self.retire_under(name, versioning)
+    }
+
+    /// Like [`Self::retire_current`], for a caller that has read the bucket's versioning.
+    fn retire_under(
+        &mut self,
+        name: &ObjectName,
+        versioning: Versioning,
+    ) -> Result<(), CommandError> {
         let mut current = machine::current(&*self.tables, name)?;
         if versioning != Versioning::Enabled {
             let null = current.take_if(|(at, row)| row.id(*at) == VersionId::Null);

@@ -264,7 +264,9 @@ impl S3 {
             headers: &[],
             payload: None,
         };
-        let query = if settings.is_presigned {
+        // A store shows no authors to a presigned URL, which anybody may hold.
+        let wants_author = headers.contains_key(api::headers::WANT_AUTHOR);
+        let query = if settings.is_presigned && !wants_author {
             self.presign(request, &headers)
         } else {
             self.authorize(request, &mut headers)?;

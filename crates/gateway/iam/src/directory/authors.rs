@@ -16,6 +16,9 @@ impl Directory {
             return Principal::Anonymous;
         };
         let Some(member) = caller.member() else {
+            if account == ADMIN {
+                return Principal::Administrator;
+            }
             return Principal::Account {
                 name: account.into(),
                 since: self.account_since(account),
@@ -50,7 +53,7 @@ impl Directory {
     fn describe_principal(&self, principal: &Principal) -> String {
         match principal {
             Principal::Anonymous => "anonymous client".into(),
-            Principal::Account { name, .. } if name == ADMIN => ADMIN.into(),
+            Principal::Administrator => ADMIN.into(),
             Principal::Account { name, since } if *since == self.account_since(name) => {
                 format!("account {name}")
             }
@@ -76,9 +79,6 @@ impl Directory {
 
     /// Returns the revision at which an account with this name was last removed, or 0.
     fn account_since(&self, account: &str) -> u64 {
-        if account == ADMIN {
-            return 0;
-        }
         let tombstone: Option<NameTombstone> = self.document(&removed_account(account));
         tombstone.map_or(0, |tombstone| tombstone.until)
     }

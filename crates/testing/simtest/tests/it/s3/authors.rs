@@ -225,12 +225,13 @@ fn a_link_of_the_administrator_reveals_no_author() {
             secret: secret("admin").into(),
             region: "us-east-1".into(),
         };
+        // Even a link that was signed together with the header gets no author.
         let unsigned = Unsigned {
             method: "GET",
             host: "localhost",
             path: "/docs/a",
             query: &[],
-            headers: &[],
+            headers: &[(WANT_AUTHOR, "1".into())],
             payload: None,
         };
         let query = key.presign(&unsigned, run.clock.wall_ms(), 60);

@@ -140,6 +140,7 @@ impl HttpAdmin {
         if !route.example.is_empty() {
             request = request.body(body);
         }
+        let takes_key = route.path.starts_with(routes::ADMIN_PREFIX);
         Box::pin(async move {
             let mut reply = self.send_to_leader(request.clone()).await?;
             if self.key.is_some() && is_refused_by_s3(&reply) {
@@ -148,8 +149,8 @@ impl HttpAdmin {
                     ..self.clone()
                 };
                 reply = without_key.send_to_leader(request).await?;
-                // A gateway with an admin token passes only the paths that it does not know to S3.
-                if refusal_code(&reply) == Some(AdminCode::WrongToken) {
+                // Of the paths that take a key, a gateway passes only the unknown ones to S3.
+                if takes_key && refusal_code(&reply) == Some(AdminCode::WrongToken) {
                     return Err(AdminError::NotFound("there is no such admin path".into()));
                 }
             }

@@ -172,7 +172,8 @@ impl S3 {
         document: impl Into<Bytes>,
     ) -> Result<(HeaderMap, Bytes), NativeError> {
         let payload = Payload::Bytes(document.into());
-        let is_for_policy = target.query == [("policy", "")];
+        // A plan passes on the errors of its steps.
+        let is_for_policy = matches!(target.query, [("policy", "")] | [("kvfs-plan", ""), ..]);
         let sent = self.send(method, target, headers, payload).await;
         let mut response = successful(sent).await.map_err(|error| match error {
             // S3 gives 405 to another account than the bucket's owner. For callers, that is a

@@ -93,7 +93,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Returns the folders in which the caller has permissions. The empty prefix stands for the
-    /// whole bucket, and is listed if the permissions are not limited to folders.
+    /// whole bucket, and is listed if the permissions are not limited to the listed folders.
     pub fn places(self) -> Vec<Folder> {
         let whole = self.permissions("");
         let mut outside = whole;
@@ -103,9 +103,10 @@ impl<'a> Survey<'a> {
             places = self.folders(outside);
         }
 
-        // Leave out the permissions that the caller has only in folders.
+        // Leave out the permissions that the caller has only in these folders.
+        let has_all = (1..MAX_FOLDERS).contains(&places.len()) && !self.budget.is_spent();
         let [list, read, write, delete] = std::array::from_fn(|at| match reaches(outside)[at] {
-            Reach::None if !places.is_empty() => Reach::None,
+            Reach::None if has_all => Reach::None,
             _ => reaches(whole)[at],
         });
         let permissions = ObjectPermissions {

@@ -273,6 +273,14 @@ async function failures({ tab, store, step, status, policyOf, iam, publishByHand
     assert.match(await store.shell('kvfs trace'), /DeleteBucketPolicy.*undone/);
   });
 
+  await step('a permission that a Deny limits gets a warning', async () => {
+    await store.bucket('limited');
+    await store.user('lia', '--read limited/own/');
+    const Statement = { Effect: 'Deny', Principal: '*', Action: 's3:GetObject', Resource: 'arn:aws:s3:::limited/hr/*' };
+    await store.ok('PUT', '/limited?policy', JSON.stringify({ Statement }));
+    assert.match(await store.shell('kvfs bucket access limited --read lia 2>&1'), /a Deny can keep user\/lia from/);
+  });
+
   await step('a plan tells nothing that its steps would refuse, and the trace names those steps', async () => {
     await store.bucket('guarded', { 'hr/pay.txt': '1' });
     const session = await store.signIn(await store.user('ida', '--read guarded/own/'));

@@ -124,10 +124,10 @@ impl Planner<'_> {
         }
 
         let draft = Draft::of(self.name, self.bucket, &change, self.directory)?;
-        self.check_effect(&change, &draft.bucket)?;
+        let limits = self.check_effect(&change, &draft.bucket)?;
         let plan = Plan {
             changes: draft.changes,
-            warnings: [draft.warnings, self.warnings(&change)].concat(),
+            warnings: [draft.warnings, limits, self.warnings(&change)].concat(),
             result: self.access(&change, &draft.bucket),
             ..Plan::default()
         };
@@ -198,7 +198,9 @@ impl Planner<'_> {
     }
 
     /// Fails if the new settings would not give a permission, or would leave a folder public.
-    fn check_effect(&self, change: &BucketChange, after: &Bucket) -> Checked<()> {
+    /// Returns a warning for each permission that they give only in part.
+    fn check_effect(&self, change: &BucketChange, after: &Bucket) -> Checked<Vec<String>> {
+        let mut warnings = Vec::new();
         let prefix = prefix_of(change);
         let place = format!("{}/{prefix}", self.name);
         let place = place.trim_end_matches('/');
@@ -208,14 +210,20 @@ impl Planner<'_> {
             (&change.write, Permission::Write, "s3:PutObject"),
         ] {
             for grantee in grantees {
-                if let Some(caller) = self.visible(grantee)
-                    && subject.reach(&caller, action, &prefix) == Reach::None
-                {
-                    return Err(Outcome::Refused(format!(
-                        "{} still could not {permission} {place}, because a Deny or the public \
-                         access block overrides the statement",
-                        full_name(grantee)
-                    )));
+                let name = full_name(grantee);
+                let caller = self.visible(grantee);
+                match caller.map(|caller| subject.reach(&caller, action, &prefix)) {
+                    Some(Reach::None) => {
+                        return Err(Outcome::Refused(format!(
+                            "{name} still could not {permission} {place}, because a Deny or the \
+                             public access block overrides the statement"
+                        )));
+                    }
+                    Some(Reach::Some) => warnings.push(format!(
+                        "a Deny can keep {name} from using this permission for some objects or \
+                         requests"
+                    )),
+                    Some(Reach::All) | None => {}
                 }
             }
         }
@@ -233,7 +241,7 @@ impl Planner<'_> {
                 public.text
             )));
         }
-        Ok(())
+        Ok(warnings)
     }
 
     /// Returns warnings about a change that is valid, and may not have the effect that it suggests.

@@ -120,6 +120,20 @@ fn making_private_takes_out_only_the_folder() {
 }
 
 #[test]
+fn making_private_keeps_the_folders_that_are_too_many_to_list() {
+    let mut resources: Vec<String> = (0..100).map(|nth| format!("a/{nth}/*")).collect();
+    resources.push("z/*".into());
+    let resources: Vec<&str> = resources.iter().map(String::as_str).collect();
+    let before = bucket(&[everybody(&resources)]);
+    let listed = Subject::new("b", &before).public_folders();
+    assert_eq!(listed[0].prefix, "", "the list must not look complete");
+
+    let change = json!({ "make_private": true, "folder": "a" });
+    let after = draft(&before, change).unwrap().bucket;
+    assert_eq!(public(&after), "read in z/");
+}
+
+#[test]
 fn making_private_keeps_named_principals_and_clears_the_acl() {
     let mut shared = everybody(&["*"]);
     shared["Principal"] = json!({ "AWS": ["*", "bob"] });

@@ -8,8 +8,8 @@
 pub mod access;
 pub mod restore;
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 /// The parameter that selects the operation.
 pub const PARAMETER: &str = "kvfs-plan";
@@ -24,4 +24,14 @@ pub trait PlanRequest: Serialize + DeserializeOwned {
 
     /// The document of a successful response.
     type Response: Serialize + DeserializeOwned;
+}
+
+/// Asks whether the server has plans. A command sends it if it would otherwise change something
+/// before its first plan.
+#[derive(Serialize, Deserialize)]
+pub struct Probe {}
+
+impl PlanRequest for Probe {
+    const NAME: &'static str = "probe";
+    type Response = Self;
 }

@@ -82,6 +82,11 @@ async fn apply(session: &Session<'_>, iam: &mut Iam, file: &File) -> Result<()> 
         }
     }
 
+    // An older server must refuse the whole file, and not only the permissions in it.
+    if !holders.is_empty() {
+        crate::plans::send(&iam.s3, "", &s3_wire::plans::Probe {}).await?;
+    }
+
     // Find unknown names and unsafe withdrawals before the first change. Policies that the file is
     // about to create have no ARN yet.
     let mut all = permissions::all_policies(iam).await?;

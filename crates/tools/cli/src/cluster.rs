@@ -171,11 +171,7 @@ fn named(listing: Listing, name: &str) -> Result<Server, AdminError> {
 /// Explains the failure of a request for a plan. An unknown path means that the server is older.
 fn of_plan(error: AdminError) -> AdminError {
     match error {
-        AdminError::NotFound(_) => AdminError::Conflict(
-            "this server is too old to plan the change, so nothing was changed; use an upgraded \
-             server"
-                .into(),
-        ),
+        AdminError::NotFound(_) => crate::plans::too_old(),
         // The message can contain the names of objects.
         AdminError::Conflict(why) => AdminError::Conflict(OneLine(why).to_string()),
         other => other,

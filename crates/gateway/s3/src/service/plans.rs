@@ -7,11 +7,13 @@ mod access;
 mod restore;
 mod steps;
 
+use std::future::{Ready, ready};
+
 use axum::http::request::Parts;
 use axum::response::Response;
 use s3_wire::error::{Code, Result, S3Error};
 use s3_wire::plans::access::{AccessRequest, BucketChange, FindPublicObjects, HolderChange};
-use s3_wire::plans::{MAX_REQUEST_BYTES, PlanRequest};
+use s3_wire::plans::{MAX_REQUEST_BYTES, PlanRequest, Probe};
 
 use self::steps::Steps;
 use super::context::RequestContext;
@@ -33,6 +35,7 @@ pub(super) async fn run(call: &RequestContext<'_>, parts: &Parts) -> Result<Resp
         };
     }
     dispatch! {
+        Probe => probe,
         s3_wire::plans::restore::Scan => restore::scan,
         s3_wire::plans::restore::Check => restore::check,
         s3_wire::plans::restore::Apply => restore::apply,
@@ -43,6 +46,10 @@ pub(super) async fn run(call: &RequestContext<'_>, parts: &Parts) -> Result<Resp
 
     let message = "This server does not know this plan.";
     Err(S3Error::new(Code::NotImplemented, message))
+}
+
+fn probe(_: &Steps<'_>, request: Probe) -> Ready<Result<Probe>> {
+    ready(Ok(request))
 }
 
 async fn read<Request: PlanRequest>(call: &RequestContext<'_>) -> Result<Request> {

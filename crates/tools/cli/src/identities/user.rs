@@ -12,6 +12,7 @@ use clap::{Args, Subcommand};
 use client::ErrorCode;
 use iam::access::Verdict;
 use iam::credentials::TEMPORARY;
+use s3_wire::plans::Probe;
 use s3_wire::plans::access::HolderChange;
 use serde_json::json;
 
@@ -19,10 +20,11 @@ use super::grants;
 use super::key_format::NewKey;
 use super::replicate::ReplicationPermissions;
 use crate::bucket_settings::Settings;
+use crate::identities::iam::Iam;
 use crate::identities::iam::permissions::{self, BucketPermissions, GrantMode, Holder};
 use crate::identities::iam::trust::warn_about_other_roles;
-use crate::identities::iam::{Iam, has_code};
 use crate::output::terminal::OneLine;
+use crate::plans;
 use crate::secrets::Existing;
 use crate::session::Session;
 
@@ -197,7 +199,11 @@ impl User {
                     warn_about_other_roles(&iam, &name).await;
                 }
             }
-            Self::Remove { name } => remove(&mut iam, Holder::user(&name)).await?,
+            Self::Remove { name } => {
+                // A server without plans could not remove the user's keys with it.
+                plans::send(&iam.s3, "", &Probe {}).await?;
+                remove(&mut iam, Holder::user(&name)).await?;
+            }
         }
         show_changes(session, &iam)
     }
@@ -537,17 +543,10 @@ async fn remove(iam: &mut Iam, user: Holder<'_>) -> Result<()> {
     let what = format!("remove the {user}");
     let pairs = [user.pair(), ("KvfsForce", "true")];
     loop {
-        let error = match iam.call("DeleteUser", &pairs).await {
-            Ok(result) if result.get("IsTruncated") == "true" => continue,
-            Ok(_) => break,
-            Err(error) => error,
-        };
-        // A server without plans ignores the parameter, and refuses a user that has keys or
-        // policies. The error of a plan says that it needs an upgrade.
-        let nothing = user.granting(&BucketPermissions::new(), GrantMode::Add);
-        let outdated = permissions::check_buckets(iam, &nothing).await.err();
-        let outdated = outdated.filter(|error| has_code(error, ErrorCode::NotImplemented));
-        return Err(outdated.unwrap_or(error.context(what)));
+        let result = iam.call("DeleteUser", &pairs).await.context(what.clone())?;
+        if result.get("IsTruncated") != "true" {
+            break;
+        }
     }
     iam.changes.extend(parts);
     iam.changes.push(what);

@@ -62,7 +62,8 @@ export function byServer(nodes, servers, buttonOf) {
     .map(name => {
       const disks = nodes.filter(node => serverOf(node) === name);
       const server = servers.find(it => it.name === name);
-      return [heading(name, disks, server, buttonOf(name)), disks, server ? unusedDisks(server, disks) : []];
+      const button = names.size > 1 ? buttonOf(name) : nothing;
+      return [heading(name, disks, server, button), disks, server ? unusedDisks(server, disks) : []];
     });
   const others = nodes.filter(node => !serverOf(node));
   return others.length ? [...groups, ['Other nodes', others]] : groups;

@@ -60,7 +60,7 @@ export async function load(place, access) {
     )}</p></li>`;
   const state = () => {
     if (folders.length) {
-      return html`<p class="risk">Public. Everybody can use the following without a key.</p>
+      return html`<p class="risk">Everybody can use the following without a key.</p>
         <ul class="rules">${folders.map(item)}</ul>`;
     }
     if (summary.is_public) return html`<p class="risk">Public. Callers without a key have permissions here.</p>`;

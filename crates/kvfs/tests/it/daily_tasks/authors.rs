@@ -27,7 +27,7 @@ fn authors_are_shown_to_the_administrator_and_to_operators() {
     assert_eq!(ann.json("stat docs/a")["author"], Value::Null);
     ann.says("ls --versions docs", 0, "latest  -               a\n");
 
-    site.remote.run("user rm ann");
+    site.remote.run("user remove ann");
     site.user("ann --write docs").run("put - docs/a");
     assert_eq!(
         of_versions(&site.remote),

@@ -140,7 +140,8 @@ impl HttpAdmin {
         if !route.example.is_empty() {
             request = request.body(body);
         }
-        let takes_key = route.path.starts_with(routes::ADMIN_PREFIX);
+        let takes_key = route.path.starts_with(routes::ADMIN_PREFIX)
+            && endpoints::ALL.iter().any(|known| known.path == route.path);
         Box::pin(async move {
             let mut reply = self.send_to_leader(request.clone()).await?;
             if self.key.is_some() && is_refused_by_s3(&reply) {

@@ -97,9 +97,9 @@ def write_target():
     server.kvfs("rb", "gone", "--force")
     backup(f"run --from http://{server.place.s3} --once")
     for flag in ["--versions", "--folders"]:
-        # A list over S3 has whole seconds, and not always the content type.
+        # A list over S3 has whole seconds, and not always the content type. Only a store shows authors.
         listed = [
-            [row | {"content_type": None, "created_at": row.get("created_at", "")[:19]} for row in rows]
+            [row | {"content_type": None, "author": None, "created_at": row.get("created_at", "")[:19]} for row in rows]
             for rows in [values(f"ls docs {flag}"), server.kvfs("ls", "docs", flag)]
         ]
         assert listed[0] == listed[1], [pair for pair in zip(*listed, strict=True) if pair[0] != pair[1]]

@@ -150,6 +150,7 @@ fn call(route: &Route) -> Named {
     let query = match route.name {
         "OBJECT" => format!("bucket={BUCKET}&key=0"),
         "CHECK_SERVERS" => "without=a".into(),
+        "PLAN_DRAIN" | "PLAN_REMOVAL" => "addr=2.a.kvfs:9002".into(),
         "RIGHTS" => "user=admin".into(),
         "RUN_REPAIRS" => "max=4".into(),
         _ if route.path.contains("/bucket/") => format!("bucket={BUCKET}"),

@@ -3,6 +3,7 @@
 mod connect;
 mod proxy;
 mod redirect;
+mod tcp;
 
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -3,20 +3,14 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use bootstrap::tls::Authorities;
-use futures_util::stream::{FuturesUnordered, StreamExt};
-use tokio::net::TcpStream;
 
 use super::proxy::Proxy;
+use super::tcp;
 use crate::connect::{Connector, Stream};
 use crate::tls::TlsConnector;
-
-/// If a host name has several IP addresses, each connection attempt starts this long after the
-/// previous one (Happy Eyeballs, RFC 8305).
-const NEXT_ADDRESS: Duration = Duration::from_millis(250);
 
 /// The scheme, host and port of a store or a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -160,42 +154,14 @@ impl ExternalConnector {
 impl Connector for ExternalConnector {
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
         let stream = match &self.proxy {
-            None => dial(address).await?,
-            Some(proxy) => {
-                let explain =
-                    |error| io::Error::other(format!("the proxy {}: {error}", proxy.address));
-                let mut stream = dial(&proxy.address).await.map_err(explain)?;
-                proxy.tunnel(&mut stream, address).await.map_err(explain)?;
-                stream
-            }
+            None => tcp::dial(address).await?,
+            Some(proxy) => proxy.tunnel(address).await?,
         };
         match &self.tls {
             None => Ok(Box::new(stream)),
             Some(tls) => tls.handshake(address, Box::new(stream)).await,
         }
     }
-}
-
-async fn dial(address: &str) -> io::Result<TcpStream> {
-    // Names under `.localhost` always mean this machine (RFC 6761), but not every resolver knows
-    // that.
-    let name = match address.rsplit_once(".localhost:") {
-        Some((_, port)) => format!("localhost:{port}"),
-        None => address.into(),
-    };
-    let attempts = tokio::net::lookup_host(name).await?.zip(0..);
-    let attempts = attempts.map(|(address, nth)| async move {
-        tokio::time::sleep(NEXT_ADDRESS * nth).await;
-        TcpStream::connect(address).await
-    });
-    let mut attempts: FuturesUnordered<_> = attempts.collect();
-    let mut result = Err(io::ErrorKind::NotFound.into());
-    while let (Err(_), false) = (&result, attempts.is_empty()) {
-        result = attempts.next().await.unwrap_or(result);
-    }
-    let stream = result?;
-    stream.set_nodelay(true)?;
-    Ok(stream)
 }
 
 #[cfg(test)]

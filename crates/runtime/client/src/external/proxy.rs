@@ -9,20 +9,21 @@ use std::net::IpAddr;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bootstrap::text::variable;
 use domain::network::Network;
+use http::{HeaderMap, HeaderValue, header};
+use hyper_util::client::legacy::connect::proxy::Tunnel;
 use percent_encoding::percent_decode_str;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tower::ServiceExt;
 
-use crate::connect::Stream;
-
-/// The longest head of a proxy's response, in bytes.
-const MAX_HEAD_BYTES: usize = 16 << 10;
+use super::tcp;
+use crate::request::causes;
 
 /// An HTTP proxy.
 pub(super) struct Proxy {
     /// Its `HOST:PORT`.
-    pub address: String,
-    /// `USER:PASSWORD` in base64.
-    credentials: Option<String>,
+    address: String,
+    /// The headers of a `CONNECT` request, which can contain the password.
+    headers: HeaderMap,
 }
 
 impl Proxy {
@@ -41,29 +42,18 @@ impl Proxy {
         read("HTTPS_PROXY").map(parse).transpose()
     }
 
-    /// Turns a connection to the proxy into one to `address`.
-    pub async fn tunnel(&self, stream: &mut impl Stream, address: &str) -> io::Result<()> {
-        let mut request = format!("CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n");
-        if let Some(credentials) = &self.credentials {
-            request += &format!("Proxy-Authorization: Basic {credentials}\r\n");
-        }
-        request += "User-Agent: kvfs\r\n\r\n";
-        stream.write_all(request.as_bytes()).await?;
-
-        // Read one byte at a time, because the bytes after the response's head belong to the
-        // tunnel.
-        let mut head = Vec::new();
-        while !head.ends_with(b"\n\r\n") && !head.ends_with(b"\n\n") {
-            if head.len() == MAX_HEAD_BYTES {
-                return Err(io::Error::other("the head of its response is too long"));
-            }
-            head.push(stream.read_u8().await?);
-        }
-        let status = head.split(u8::is_ascii_whitespace).nth(1);
-        match http::StatusCode::from_bytes(status.unwrap_or_default()) {
-            Ok(status) if status.is_success() => Ok(()),
-            Ok(status) => Err(io::Error::other(format!("it responds with {status}"))),
-            Err(_) => Err(io::Error::other("its response is not HTTP")),
+    /// Connects to `HOST:PORT` through the proxy.
+    pub async fn tunnel(&self, address: &str) -> io::Result<TcpStream> {
+        let destination = tcp::uri(address)?;
+        let tunnel = Tunnel::new(tcp::uri(&self.address)?, tcp::connector());
+        let tunnel = tunnel.with_headers(self.headers.clone());
+        match tunnel.oneshot(destination).await {
+            Ok(stream) => Ok(stream.into_inner()),
+            Err(error) => Err(io::Error::other(format!(
+                "the proxy {} opens no tunnel to {address}: {}",
+                self.address,
+                causes(&error)
+            ))),
         }
     }
 
@@ -80,15 +70,24 @@ impl Proxy {
         } else {
             authority.port_u16()?
         };
+
+        let mut headers = HeaderMap::new();
+        headers.insert(header::USER_AGENT, HeaderValue::from_static("kvfs"));
+        if !user.is_empty() {
+            let basic = format!("Basic {}", BASE64_STANDARD.encode(user));
+            let basic = HeaderValue::from_str(&basic).ok()?;
+            headers.insert(header::PROXY_AUTHORIZATION, basic);
+        }
         Some(Self {
             address: format!("{}:{port}", authority.host()),
-            credentials: (!user.is_empty()).then(|| BASE64_STANDARD.encode(user)),
+            headers,
         })
     }
 }
 
 /// Returns whether a host bypasses the proxy. `exceptions` is the value of `NO_PROXY`: domains,
-/// addresses and networks, or `*`.
+/// addresses and networks, or `*`. An entry can end with a port, which the `Matcher` of hyper-util
+/// does not support.
 fn is_direct(host: &str, port: u16, exceptions: &str) -> bool {
     let host = host.trim_end_matches('.');
     // If the host is not an IP address, it is matched as a domain name.
@@ -110,7 +109,28 @@ fn is_direct(host: &str, port: u16, exceptions: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
     use super::*;
+
+    /// Opens a tunnel through a proxy that sends `response`. Also returns the proxy's request.
+    async fn tunnel_with(response: &str) -> (io::Result<TcpStream>, String) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("ann:sesame%40@{}", listener.local_addr().unwrap());
+        let proxy = Proxy::parse(&url).unwrap();
+        let serving = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut request = String::new();
+            while !request.ends_with("\r\n\r\n") {
+                request.push(char::from(stream.read_u8().await.unwrap()));
+            }
+            // The client may close the connection before the end of a response that is too long.
+            stream.write_all(response.as_bytes()).await.ok();
+            request
+        };
+        tokio::join!(proxy.tunnel("a.test:443"), serving)
+    }
 
     #[test]
     fn exceptions_and_this_machine_get_no_proxy() {
@@ -137,19 +157,33 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_proxy_gets_the_destination_and_the_login() {
+        let (tunnel, request) = tunnel_with("HTTP/1.0 200 OK\r\n\r\n").await;
+        tunnel.unwrap();
+        for line in [
+            "CONNECT a.test:443 HTTP/1.1",
+            "proxy-authorization: Basic YW5uOnNlc2FtZUA=",
+            "user-agent: kvfs",
+        ] {
+            assert!(request.lines().any(|sent| sent == line), "{request}");
+        }
+    }
+
+    #[tokio::test]
     async fn the_refusal_of_a_proxy_is_reported() {
         assert!(Proxy::parse("socks5://a:b@proxy:1080").is_none());
-        let proxy = Proxy::parse("proxy:3128").unwrap();
-        let endless = "x".repeat(MAX_HEAD_BYTES + 1);
+        let endless = format!("HTTP/1.1 200 OK\r\nA: {}", "x".repeat(16 << 10));
         for (response, expected) in [
-            ("HTTP/1.1 407 No\r\n\r\n", "407"),
-            ("SSH\n\n", "not HTTP"),
+            ("HTTP/1.1 407 No\r\n\r\n", "authorization required"),
+            ("HTTP/1.1 403 No\r\n\r\n", "unsuccessful"),
+            ("SSH\n\n", "unsuccessful"),
             (&endless, "too long"),
+            ("", "end of file"),
         ] {
-            let (mut near, mut far) = tokio::io::duplex(1 << 16);
-            far.write_all(response.as_bytes()).await.unwrap();
-            let error = proxy.tunnel(&mut near, "a.test:443").await.unwrap_err();
-            assert!(error.to_string().contains(expected), "{error}");
+            let error = tunnel_with(response).await.0.unwrap_err().to_string();
+            assert!(error.starts_with("the proxy 127.0.0.1:"), "{error}");
+            assert!(error.contains(expected), "{error}");
+            assert!(!error.contains("sesame"), "{error}");
         }
     }
 }

@@ -2,8 +2,13 @@
 //! operator has named, so its token and its body reach no other host.
 
 use http::{Method, StatusCode};
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+use url::{Position, Url};
 
 use super::Endpoint;
+
+/// The characters that are escaped before `url` sees them.
+const PROTECTED: &AsciiSet = &CONTROLS.add(b'%').add(b'\\');
 
 /// Returns whether a redirect with this status is followed by repeating the request. A 302 after a
 /// POST is not, because it often leads to a login page, whose 200 would count as a successful
@@ -19,27 +24,19 @@ pub(super) fn repeats(method: &Method, status: StatusCode) -> bool {
 /// Returns the path and query that `location` means in a response to `target`. `None` if it has
 /// another origin.
 pub(super) fn resolve(origin: &Endpoint, target: &str, location: &str) -> Option<String> {
-    let location = location.split('#').next()?;
-    let (reference, query) = location.split_at(location.find('?').unwrap_or(location.len()));
-    let own_scheme = if origin.is_tls { "https" } else { "http" };
-    let reference = match reference.split_once(':') {
-        Some((scheme, rest)) if scheme.eq_ignore_ascii_case(own_scheme) => rest,
-        Some((scheme, _)) if !scheme.contains('/') => return None,
-        _ => reference,
-    };
+    // Like a browser, `url` reads `\` as `/` and `%2E` as a dot, and escapes further characters.
+    // That would change an object's key or invalidate a signature. Escaping the input once more,
+    // and decoding the result, keeps the spelling of the server.
+    let protect = |text: &str| utf8_percent_encode(text, PROTECTED).to_string();
+    let base = Url::parse(&format!("{}{}", origin.url(), protect(target))).ok()?;
+    let next = base.join(&protect(location)).ok()?;
 
-    let base = target.split('?').next()?;
-    let path = if let Some(rest) = reference.strip_prefix("//") {
-        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-        (Endpoint::at(authority, origin.is_tls)? == *origin).then(|| format!("/{path}"))?
-    } else if reference.starts_with('/') {
-        reference.into()
-    } else if reference.is_empty() {
-        base.into()
-    } else {
-        format!("{}/{reference}", base.rsplit_once('/')?.0)
-    };
-    Some(without_dots(&path) + query)
+    // Unlike `Url::origin`, this comparison also refuses a user name and a password.
+    if next[..Position::BeforePath] != base[..Position::BeforePath] {
+        return None;
+    }
+    let target = percent_decode_str(&next[Position::BeforePath..Position::AfterQuery]);
+    Some(target.decode_utf8().ok()?.into_owned())
 }
 
 /// Describes a redirect that is not followed. Its query is left out, because it can have a secret.
@@ -53,21 +50,6 @@ pub(super) fn refusal(status: StatusCode, location: &str) -> String {
         "it responds with {status} to {shown}; redirects are followed only within an origin, and \
          for a POST only 307 and 308"
     )
-}
-
-fn without_dots(path: &str) -> String {
-    let mut segments = Vec::new();
-    for segment in path.split('/').skip(1) {
-        match segment {
-            "." => {}
-            ".." => _ = segments.pop(),
-            name => segments.push(name),
-        }
-    }
-    if path.ends_with("/.") || path.ends_with("/..") {
-        segments.push("");
-    }
-    format!("/{}", segments.join("/"))
 }
 
 #[cfg(test)]
@@ -88,10 +70,33 @@ mod tests {
             ("http://a.test:443/", None),
             ("https://a.test:8443/", None),
             ("https://a.test@b.test/", None),
+            ("https://user@a.test/", None),
+            ("https://:secret@a.test/", None),
+            ("https://a.test\\@b.test/", None),
+            ("https://%61.test/", None),
+            ("blob:https://a.test/b", None),
         ] {
             let found = resolve(&origin, "/v1/hook?a=/", location);
             assert_eq!(found.as_deref(), expected, "{location}");
         }
+    }
+
+    #[test]
+    fn a_redirect_keeps_the_spelling_of_keys_and_signatures() {
+        let origin = Endpoint::parse("http://[::1]:9000").unwrap();
+        for location in [
+            "/bucket/a\\b",
+            "/\\b.test/a",
+            "/bucket/%2E%2E/%2e/a",
+            "/bucket//a%2Fb%25%FF+{c}|^",
+            "/a?name='b'&path=../c\\d&signature=e%2Bf%3d",
+            "/a?",
+        ] {
+            let found = resolve(&origin, "/hook", location);
+            assert_eq!(found.as_deref(), Some(location));
+        }
+        let relative = resolve(&origin, "/%2E%2E/a\\b/c", "d");
+        assert_eq!(relative.as_deref(), Some("/%2E%2E/a\\b/d"));
     }
 
     #[test]

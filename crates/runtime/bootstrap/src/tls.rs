@@ -321,22 +321,15 @@ pub fn mutual(
     Ok((server, client))
 }
 
-/// Returns the file with the certificates of public authorities: `SSL_CERT_FILE`, or where Linux
-/// distributions keep it.
+/// Returns the file with the certificates of public authorities: `SSL_CERT_FILE`, or else the
+/// bundle of the operating system.
+///
+/// `rustls-native-certs` does not follow the precedence that the manual promises. It adds the
+/// certificates of `SSL_CERT_DIR` to those of `SSL_CERT_FILE`, and it drops the system's bundle if
+/// `SSL_CERT_DIR` is set or `SSL_CERT_FILE` is empty.
 pub fn system_cas() -> Option<PathBuf> {
-    let usual = [
-        "/etc/ssl/certs/ca-certificates.crt",
-        "/etc/pki/tls/certs/ca-bundle.crt",
-        "/etc/ssl/ca-bundle.pem",
-        "/etc/ssl/cert.pem",
-    ];
     let named = crate::text::variable("SSL_CERT_FILE").map(PathBuf::from);
-    named.or_else(|| {
-        usual
-            .into_iter()
-            .map(PathBuf::from)
-            .find(|path| path.exists())
-    })
+    named.or_else(crate::os::ca_bundle)
 }
 
 /// Hashes the contents of the files. Their sizes and modification times would not do, because a

@@ -35,6 +35,11 @@ const LOCAL_FILE_SYSTEMS: [u32; 8] = [
     0x794c_7630, // overlayfs
 ];
 
+/// Returns the distribution's file with the certificates of public authorities, if it is installed.
+pub fn ca_bundle() -> Option<PathBuf> {
+    openssl_probe::probe().cert_file
+}
+
 /// Opens a file without a name for writing, if the file system of `parent` has such files.
 pub fn create_unnamed(parent: &OwnedFd, mode: Mode) -> Option<OwnedFd> {
     let flags = OFlags::WRONLY | OFlags::CLOEXEC | OFlags::TMPFILE;

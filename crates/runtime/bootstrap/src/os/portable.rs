@@ -21,6 +21,12 @@ const OPEN_MAX: u64 = 10_240;
 /// The id of the device that all directories are taken to share. Its value is arbitrary.
 const DEVICE: u64 = 1;
 
+/// Returns the file of macOS with the certificates of public authorities. `openssl-probe` does not
+/// know this path.
+pub fn ca_bundle() -> Option<PathBuf> {
+    Some(PathBuf::from("/etc/ssl/cert.pem")).filter(|path| path.exists())
+}
+
 /// Returns `None`, because macOS cannot create a file without a name (`O_TMPFILE`).
 pub fn create_unnamed(_parent: &OwnedFd, _mode: Mode) -> Option<OwnedFd> {
     None

@@ -2,6 +2,8 @@
 
 use percent_encoding::percent_decode_str;
 
+pub use domain::sigv4::{ENCODED, ENCODED_PATH};
+
 /// Splits a query into names and values, and decodes them once.
 ///
 /// A `+` means a space, because the libraries of Go and of browsers write it so. Others write

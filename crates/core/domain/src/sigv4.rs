@@ -11,10 +11,22 @@
 //! Source: "Authenticating Requests (AWS Signature Version 4)" in the reference of the S3 API.
 
 use hmac::{Hmac, KeyInit, Mac};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sha2::{Digest, Sha256};
 
 use crate::id::hex;
 use crate::timestamp::stamp;
+
+/// The characters that signatures and URLs percent-encode: all but the unreserved characters of
+/// RFC 3986, which are letters, digits and `-_.~`.
+pub const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~');
+
+/// Like [`ENCODED`], but slashes are not encoded, because they separate the segments of a path.
+pub const ENCODED_PATH: &AsciiSet = &ENCODED.remove(b'/');
 
 /// An access key and the region that it signs for.
 #[derive(Clone)]
@@ -129,14 +141,8 @@ fn sorted_query(pairs: &[String]) -> String {
     pairs.join("&")
 }
 
-/// Percent-encodes all but letters, digits and `-_.~`.
 fn encode(text: &str) -> String {
-    let encoded = text.bytes().map(|byte| match byte {
-        b'-' | b'_' | b'.' | b'~' => char::from(byte).to_string(),
-        _ if byte.is_ascii_alphanumeric() => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    });
-    encoded.collect()
+    utf8_percent_encode(text, ENCODED).to_string()
 }
 
 fn single_spaces(value: &[u8]) -> Vec<u8> {

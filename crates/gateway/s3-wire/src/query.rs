@@ -1,18 +1,8 @@
 //! Splits and encodes queries and paths.
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use percent_encoding::percent_encode;
 
-pub use api::query::{decode, pairs, raw_pairs};
-
-/// The characters that signatures and lists encode: all but letters, digits and `-_.~`.
-pub const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~');
-
-/// Like [`ENCODED`], but slashes are not encoded.
-pub const ENCODED_PATH: &AsciiSet = &ENCODED.remove(b'/');
+pub use api::query::{ENCODED, ENCODED_PATH, decode, pairs, raw_pairs};
 
 /// Encodes `bytes` for a query.
 pub fn encode(bytes: &[u8]) -> String {

@@ -12,7 +12,7 @@ use admin_api::repair::DataState;
 use admin_api::status::CoordInfo;
 use admin_api::status::servers::Without;
 use admin_api::{AdminCode, AdminError};
-use api::query::raw_assignments;
+use api::query::{ENCODED, raw_assignments};
 use api::routes;
 use bytes::Bytes;
 use domain::record::ObjectName;
@@ -312,7 +312,7 @@ impl HttpAdmin {
             let value: Vec<u8> = percent_encoding::percent_decode_str(value).collect();
             format!(
                 "{name}={}",
-                percent_encoding::percent_encode(&value, crate::s3::UNRESERVED)
+                percent_encoding::percent_encode(&value, ENCODED)
             )
         });
         let hash = domain::ChunkId::of(&request.body).to_hex();

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::sync::Arc;
 
 use ::http::{HeaderMap, Method, StatusCode, header};
+use api::query::ENCODED_PATH;
 use api::routes;
 use bytes::Bytes;
 use domain::BucketName;
@@ -21,7 +22,7 @@ use crate::download::Download;
 use crate::error::{ErrorCode, NativeError, successful};
 use crate::evidence::Expected;
 use crate::request::HttpRequest;
-use crate::s3::{GOOD_FOR_S, MAX_RESPONSE_BYTES, PATH, S3, S3Path, Settings};
+use crate::s3::{GOOD_FOR_S, MAX_RESPONSE_BYTES, S3, S3Path, Settings};
 use crate::transport::{Payload, Transport};
 
 /// A client for one gateway. It signs each URL with a *URL key*, a secret that it shares with the
@@ -187,8 +188,8 @@ impl Native {
         format!(
             "{}{}/{}",
             routes::OBJECT_PREFIX,
-            percent_encode(bucket.as_bytes(), PATH),
-            percent_encode(key, PATH)
+            percent_encode(bucket.as_bytes(), ENCODED_PATH),
+            percent_encode(key, ENCODED_PATH)
         )
     }
 
@@ -302,7 +303,7 @@ impl Native {
             let path = format!(
                 "{}{}",
                 routes::LIST_PREFIX,
-                percent_encode(bucket.as_bytes(), PATH)
+                percent_encode(bucket.as_bytes(), ENCODED_PATH)
             );
             let query = format!(
                 "&prefix={}&after={}",
@@ -370,7 +371,7 @@ impl Native {
         let path = match key {
             Some(key) => Self::object_path(bucket, key),
             None => {
-                let bucket = percent_encode(bucket.as_bytes(), PATH);
+                let bucket = percent_encode(bucket.as_bytes(), ENCODED_PATH);
                 format!("{}{bucket}", routes::BUCKET_PREFIX)
             }
         };

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use api::query::{ENCODED, ENCODED_PATH};
 use bytes::Bytes;
 use domain::sigv4::{AccessKey, Unsigned};
 use domain::timestamp::stamp;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use percent_encoding::percent_encode;
 use platform::Clock;
 
 use crate::connect::Connector;
@@ -19,16 +20,6 @@ use crate::error::{ErrorCode, NativeError, successful};
 use crate::evidence::Expected;
 use crate::request::{GATEWAY_TIMEOUT, HttpError, HttpRequest};
 use crate::transport::{Payload, Transport};
-
-/// Characters that are not escaped in a query.
-pub(crate) const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~');
-
-/// Characters that are not escaped in a path. A key can contain slashes.
-pub(crate) const PATH: &AsciiSet = &UNRESERVED.remove(b'/');
 
 /// The header with the session token of temporary credentials.
 pub(crate) const SESSION_TOKEN: &str = "x-amz-security-token";
@@ -326,8 +317,8 @@ impl S3 {
 
 impl S3Path<'_> {
     fn path(&self, is_virtual: bool) -> String {
-        let bucket = percent_encode(self.bucket.as_bytes(), UNRESERVED);
-        let key = percent_encode(self.key, PATH);
+        let bucket = percent_encode(self.bucket.as_bytes(), ENCODED);
+        let key = percent_encode(self.key, ENCODED_PATH);
         if is_virtual {
             format!("/{key}")
         } else if self.key.is_empty() {
@@ -339,7 +330,7 @@ impl S3Path<'_> {
 
     /// Returns each parameter as `name=value`.
     fn pairs(&self) -> Vec<String> {
-        let encode = |text: &str| percent_encode(text.as_bytes(), UNRESERVED).to_string();
+        let encode = |text: &str| percent_encode(text.as_bytes(), ENCODED).to_string();
         let pair = |(name, value): &(&str, &str)| format!("{}={}", encode(name), encode(value));
         self.query.iter().map(pair).collect()
     }

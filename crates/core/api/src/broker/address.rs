@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use core::net::Ipv6Addr;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{percent_decode_str, utf8_percent_encode};
+
+use crate::query::ENCODED;
 
 const MAX_KAFKA_BROKERS: usize = 32;
 const MAX_TOPIC_BYTES: usize = 249;
@@ -21,11 +23,6 @@ const AMQP_OPTIONS: [&str; 7] = [
     "internal",
     "mandatory",
 ];
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b'~');
 
 /// Where the messages of a target go. `Display` gives the URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -331,7 +328,7 @@ impl fmt::Display for KafkaAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.has_tls { "kafka+tls" } else { "kafka" };
         let brokers: Vec<_> = self.brokers.iter().map(HostPort::to_string).collect();
-        let topic = utf8_percent_encode(&self.topic, ESCAPED);
+        let topic = utf8_percent_encode(&self.topic, ENCODED);
         write!(f, "{scheme}://{}/{topic}", brokers.join(","))?;
         if let Some(sasl) = self.sasl {
             write!(f, "?sasl={}", sasl.mechanism().to_ascii_lowercase())?;
@@ -345,7 +342,7 @@ impl fmt::Display for AmqpAddress {
         let scheme = if self.has_tls { "amqps" } else { "amqp" };
         write!(f, "{scheme}://{}", self.broker)?;
         if self.vhost != "/" {
-            write!(f, "/{}", utf8_percent_encode(&self.vhost, ESCAPED))?;
+            write!(f, "/{}", utf8_percent_encode(&self.vhost, ENCODED))?;
         }
         let switch = |is_on| if is_on { "on" } else { "off" };
         let mut separator = '?';
@@ -359,7 +356,7 @@ impl fmt::Display for AmqpAddress {
             ("mandatory", switch(self.is_mandatory), "on"),
         ] {
             if value != default {
-                let value = utf8_percent_encode(value, ESCAPED);
+                let value = utf8_percent_encode(value, ENCODED);
                 write!(f, "{separator}{name}={value}")?;
                 separator = '&';
             }

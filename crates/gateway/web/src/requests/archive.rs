@@ -20,7 +20,7 @@ use bootstrap::browsers::navigation;
 use bootstrap::respond::Service;
 use bootstrap::short_body;
 use futures_util::{StreamExt, stream};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use zip::write::{SimpleFileOptions, StreamWriter, ZipWriter};
 
 use super::{Refusal, Server, read_for};
@@ -41,13 +41,6 @@ const MAX_PAGE: usize = 8 << 20;
 
 /// The file that names the objects that are missing.
 const MISSING: &str = "MISSING-FROM-THIS-ZIP.txt";
-
-const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~');
-const ENCODED_PATH: &AsciiSet = &ENCODED.remove(b'/');
 
 /// Responds with the archive, or with the reason why there is none.
 pub(super) async fn respond(server: Arc<Server>, request: Request, next: Service) -> Response {
@@ -310,7 +303,7 @@ impl Archive {
         zip: &mut ZipWriter<StreamWriter<Pieces>>,
         key: &[u8],
     ) -> io::Result<()> {
-        let path = format!("/{}", percent_encode(key, ENCODED_PATH));
+        let path = format!("/{}", percent_encode(key, query::ENCODED_PATH));
         let response = self
             .source
             .get(&path)
@@ -446,7 +439,7 @@ fn file_name(key: &[u8], system: System) -> String {
 }
 
 pub(super) fn encode(bytes: &[u8]) -> String {
-    percent_encode(bytes, ENCODED).to_string()
+    percent_encode(bytes, query::ENCODED).to_string()
 }
 
 #[cfg(test)]

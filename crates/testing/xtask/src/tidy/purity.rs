@@ -20,6 +20,7 @@ const LIBRARIES: &[&str] = &[
     "bytes",
     "thiserror",
     "subtle",
+    "percent-encoding",
     "schemars",
 ];
 

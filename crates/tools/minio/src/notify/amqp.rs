@@ -3,7 +3,8 @@
 
 use admin_api::buckets::history::TargetKind;
 use api::broker::{AmqpAddress, BrokerAddress, Login};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use api::query::ENCODED;
+use percent_encoding::{percent_decode_str, utf8_percent_encode};
 
 use super::{Destination, Kind, Settings, on_or_off, switch};
 use crate::error::{Refusal, Result};
@@ -132,6 +133,5 @@ fn decode(text: &str) -> Option<String> {
 }
 
 fn encode(text: &str) -> String {
-    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
-    utf8_percent_encode(text, ESCAPED).to_string()
+    utf8_percent_encode(text, ENCODED).to_string()
 }

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::fmt::{self, Display, Write};
 
 use quick_xml::Reader;
-use quick_xml::escape::resolve_xml_entity;
+use quick_xml::escape::{EscapeError, ParseCharRefError, resolve_xml_entity};
 use quick_xml::events::{BytesRef, BytesStart, Event};
 
 use super::error::{Code, Result, S3Error};
@@ -67,7 +67,7 @@ pub struct Element<'a> {
 impl<'a> Element<'a> {
     /// Parses a document whose root must have the name `root`.
     pub fn parse(document: &'a [u8], root: &str) -> Result<Self> {
-        let text = std::str::from_utf8(document).map_err(|_| not_utf8())?;
+        let text = std::str::from_utf8(document).map_err(|_| malformed("it is not UTF-8"))?;
         if text.contains('\0') {
             return Err(malformed("it contains a zero byte"));
         }
@@ -222,8 +222,8 @@ fn parse(text: &str) -> Result<Element<'_>> {
                 };
                 parent.children.push(ended);
             }
-            Event::Text(part) => current.add(part.xml10_content().map_err(|_| not_utf8())?),
-            Event::CData(part) => current.add(part.xml10_content().map_err(|_| not_utf8())?),
+            Event::Text(part) => current.add(part.xml10_content()),
+            Event::CData(part) => current.add(part.xml10_content()),
             Event::GeneralRef(reference) => current.add(resolve(&reference)?),
             Event::DocType(_) => return Err(malformed("it contains a document type")),
             Event::Eof => break,
@@ -238,10 +238,6 @@ fn parse(text: &str) -> Result<Element<'_>> {
         (Some(root), true) if outside.text.trim().is_empty() => Ok(root),
         _ => Err(malformed("expected exactly one element")),
     }
-}
-
-fn not_utf8() -> S3Error {
-    malformed("it is not UTF-8")
 }
 
 /// Describes an error of the reader, which it has found at the byte `position` of `text`.
@@ -262,7 +258,7 @@ fn broken(text: &str, position: u64, error: &quick_xml::Error) -> S3Error {
 
 fn begin<'a>(start: &BytesStart<'_>) -> Result<Element<'a>> {
     let mut element = Element {
-        name: String::from_utf8_lossy(start.local_name().as_ref()).into_owned(),
+        name: start.local_name().into_inner().to_owned(),
         ..Element::default()
     };
     for (at, attribute) in start.attributes().enumerate() {
@@ -275,8 +271,8 @@ fn begin<'a>(start: &BytesStart<'_>) -> Result<Element<'a>> {
                 "an attribute of {name} has no quotes, or appears twice"
             ))
         })?;
-        if attribute.key.local_name().as_ref() == b"type" {
-            element.kind = Some(String::from_utf8_lossy(&attribute.value).into_owned());
+        if attribute.key.local_name().into_inner() == "type" {
+            element.kind = Some(attribute.value.into_owned());
         }
     }
     Ok(element)
@@ -284,11 +280,19 @@ fn begin<'a>(start: &BytesStart<'_>) -> Result<Element<'a>> {
 
 /// Returns the character of `&#10;` or `&amp;`. No other entities exist.
 fn resolve(reference: &BytesRef<'_>) -> Result<Cow<'static, str>> {
-    if let Ok(Some(character)) = reference.resolve_char_ref() {
+    let character = match reference.resolve_char_ref() {
+        // XML does not allow U+FFFE and U+FFFF, but a key can contain them.
+        Err(quick_xml::Error::Escape(EscapeError::InvalidCharRef(
+            ParseCharRefError::IllegalCharacter(code @ 0xfffe..=0xffff),
+        ))) => char::from_u32(code),
+        // Any other invalid number is reported as an unknown entity below.
+        resolved => resolved.ok().flatten(),
+    };
+    if let Some(character) = character {
         return Ok(character.to_string().into());
     }
-    let name = reference.decode().map_err(|_| not_utf8())?;
-    match resolve_xml_entity(&name) {
+    let name: &str = reference;
+    match resolve_xml_entity(name) {
         Some(text) => Ok(text.into()),
         None => Err(malformed(format!("unknown entity &{name};"))),
     }
@@ -390,6 +394,16 @@ mod tests {
             ("Key", " ", " "),
             ("Key", "report\t", "report\t"),
             ("Key", "\n&#10;x\n", "\n\nx\n"),
+            (
+                "Key",
+                "a\r\nb\rc&#13;\u{85}\u{2028}",
+                "a\nb\nc\r\u{85}\u{2028}",
+            ),
+            (
+                "Key",
+                "&#xFFFE;&#65535;\u{ffff}",
+                "\u{fffe}\u{ffff}\u{ffff}",
+            ),
             ("Prefix", "\t", "\t"),
             ("Value", "<![CDATA[\n]]>\n", "\n\n"),
             ("Status", "\n  Enabled\n", "Enabled"),
@@ -419,6 +433,8 @@ mod tests {
             "<a/><a/>",
             "<a/>x",
             "<a>&x;</a>",
+            "<a>&#0;</a>",
+            "<a>&#xD800;</a>",
             entity,
             &deep,
             &wide,

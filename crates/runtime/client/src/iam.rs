@@ -118,14 +118,14 @@ impl Node {
                 Event::Start(_) if open.len() > MAX_DEPTH => return None,
                 Event::Start(_) => open.push(Self::default()),
                 Event::End(end) => {
-                    let name = String::from_utf8_lossy(end.local_name().as_ref()).into_owned();
+                    let name = end.local_name().into_inner().to_owned();
                     let node = open.pop()?;
                     let siblings = open.last_mut()?.children.entry(name).or_default();
                     siblings.push(node);
                 }
-                Event::Text(text) => open.last_mut()?.text += &text.decode().ok()?,
+                Event::Text(text) => open.last_mut()?.text += &text.into_inner(),
                 Event::GeneralRef(name) => {
-                    let escaped = format!("&{};", name.decode().ok()?);
+                    let escaped = format!("&{};", name.into_inner());
                     open.last_mut()?.text += &quick_xml::escape::unescape(&escaped).ok()?;
                 }
                 Event::Eof => return open.pop().filter(|_| open.is_empty()),

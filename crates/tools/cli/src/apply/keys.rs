@@ -332,7 +332,13 @@ fn switching(id: &str, is_enabled: bool) -> String {
 /// Parses a time, with or without quotes. A date alone means its beginning in UTC.
 fn time_ms(value: &toml::Value) -> Result<u64> {
     let text = match value {
-        toml::Value::Datetime(time) => time.to_string(),
+        &toml::Value::Datetime(mut moment) => {
+            // TOML lets a time leave out its seconds, but RFC 3339 does not.
+            if let Some(time) = &mut moment.time {
+                time.second.get_or_insert(0);
+            }
+            moment.to_string()
+        }
         other => other.as_str().unwrap_or_default().into(),
     };
     let seconds = parse_rfc3339(&text).or_else(|| parse_rfc3339(&format!("{text}T00:00:00Z")));
@@ -340,4 +346,24 @@ fn time_ms(value: &toml::Value) -> Result<u64> {
     let seconds =
         seconds.context("`expires` must be a time such as 2030-12-24 or 2030-12-24T12:00:00Z")?;
     Ok(seconds * 1000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_time_of_toml_is_read() {
+        for written in [
+            "2030-01-01",
+            "2030-01-01T00:00Z",
+            "2030-01-01 02:00+02:00",
+            "2030-01-01T00:00:00.000Z",
+            "\"2030-01-01T00:00:00Z\"",
+        ] {
+            let table: toml::Table = format!("expires = {written}").parse().unwrap();
+            let read = time_ms(&table["expires"]).unwrap();
+            assert_eq!(read, 1_893_456_000_000, "{written}");
+        }
+    }
 }

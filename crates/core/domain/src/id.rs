@@ -48,16 +48,13 @@ impl ChunkId {
 
 impl fmt::Display for ChunkId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "{}", const_hex::display(self.as_bytes()))
     }
 }
 
 impl fmt::Debug for ChunkId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0[..6]
-            .iter()
-            .try_for_each(|byte| write!(f, "{byte:02x}"))?;
-        f.write_str("…")
+        write!(f, "{}…", const_hex::display(&self.0[..6]))
     }
 }
 
@@ -298,52 +295,29 @@ pub struct ClassId(pub u8);
 
 /// Returns the lowercase hex digits of `bytes`.
 pub fn hex(bytes: &[u8]) -> String {
-    let digits = |byte: &u8| PAIRS[usize::from(*byte)];
-    let pairs: Vec<_> = bytes.iter().map(digits).collect();
-    String::from_utf8(pairs.into_flattened()).expect("digits are ASCII")
+    const_hex::encode(bytes)
 }
 
 /// Parses exactly as many lowercase hex digits as `out` needs. Returns `false` for any other text.
 pub fn unhex(text: &str, out: &mut [u8]) -> bool {
-    let digits = text.as_bytes();
-    if digits.len() != out.len() * 2 {
-        return false;
-    }
-    // This runs twice for each request, so the loop uses a lookup table and has no branch. An
-    // invalid digit has the value 255, which shows in `all`.
-    let mut all = 0;
-    for (byte, [high, low]) in out.iter_mut().zip(digits.as_chunks::<2>().0) {
-        let (high, low) = (VALUES[usize::from(*high)], VALUES[usize::from(*low)]);
-        *byte = high << 4 | low;
-        all |= high | low;
-    }
-    all < 16
+    // An id has only one spelling, but `const_hex` also accepts capitals and the prefix `0x`. This
+    // runs twice for each request, and a loop without an early exit compiles to vector code.
+    let has_capitals = text
+        .bytes()
+        .fold(false, |found, digit| found | digit.is_ascii_uppercase());
+    text.len() == out.len() * 2 && !has_capitals && const_hex::decode_to_slice(text, out).is_ok()
 }
 
-const DIGITS: &[u8; 16] = b"0123456789abcdef";
-
-/// The value of each byte as a lowercase hex digit, or 255 if it is not such a digit.
-static VALUES: [u8; 256] = {
-    let (mut values, mut value) = ([u8::MAX; 256], 0);
-    while value < DIGITS.len() {
-        values[DIGITS[value] as usize] = value as u8;
-        value += 1;
-    }
-    values
-};
-
-/// The two hex digits of each byte.
-static PAIRS: [[u8; 2]; 256] = {
-    let (mut pairs, mut byte) = ([[0; 2]; 256], 0);
-    while byte < pairs.len() {
-        pairs[byte] = [DIGITS[byte >> 4], DIGITS[byte & 15]];
-        byte += 1;
-    }
-    pairs
-};
+/// Like [`unhex`], for any even number of digits.
+pub fn unhex_to_vec(text: &str) -> Option<Vec<u8>> {
+    let mut bytes = vec![0; text.len() / 2];
+    unhex(text, &mut bytes).then_some(bytes)
+}
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     #[test]
@@ -366,6 +340,9 @@ mod tests {
             &hex.to_uppercase(),
             &format!("{hex}0"),
             &hex.replace('e', "g"),
+            &hex.replacen('e', "E", 1),
+            &format!("0x{hex}"),
+            &format!("0x{}", &hex[2..]),
             "é",
         ] {
             assert!(wrong.parse::<ChunkId>().is_err(), "{wrong}");
@@ -389,5 +366,22 @@ mod tests {
         assert!(LogPosition::new(1, u16::MAX) < LogPosition::new(2, 0));
         assert_eq!(LogPosition::new(7, 3).index(), 7);
         assert_eq!(LogPosition::new(7, 3).to_string(), "7.3");
+    }
+
+    #[test]
+    fn format_flags_do_not_change_an_id() {
+        let id = ChunkId::of(b"hello");
+        assert_eq!(format!("{id:#}"), id.to_hex());
+        assert_eq!(format!("{id:?} {id:#?}"), "2cf24dba5fb0… 2cf24dba5fb0…");
+    }
+
+    proptest! {
+        #[test]
+        fn each_byte_has_two_lowercase_digits(bytes in prop::collection::vec(any::<u8>(), 0..80)) {
+            let pairs: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+            prop_assert_eq!(hex(&bytes), pairs.concat());
+            prop_assert_eq!(unhex_to_vec(&(pairs.concat() + "0")), None);
+            prop_assert_eq!(unhex_to_vec(&pairs.concat()), Some(bytes));
+        }
     }
 }

@@ -1,55 +1,55 @@
-//! Formats and parses times.
+//! Formats and parses times, with the calendar of `jiff`.
+//!
+//! Times are computed as a `DateTime` in UTC. A `jiff::Timestamp` ends on 30 December 9999, but
+//! policies and retention periods use the last day of that year to mean "for ever".
 
 mod parse;
 
+use std::time::Duration;
+
+use jiff::civil::DateTime;
+use jiff::fmt::temporal::DateTimePrinter;
+
 pub use parse::{parse_http_date, parse_rfc3339, parse_rfc3339_ms, parse_stamp};
 
-/// Formats Unix milliseconds as RFC 3339, UTC.
+const UNIX_EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+
+/// Formats Unix milliseconds as RFC 3339, UTC. That format ends with the year 9999, so a later time
+/// is shown as the end of that year.
 pub fn rfc3339(ms: u64) -> String {
-    let (days, second) = ((ms / 86_400_000) as i64, ms / 1000 % 86_400);
-    let (year, month, day) = civil(days);
-    let (hour, minute, second, ms) = (second / 3600, second / 60 % 60, second % 60, ms % 1000);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
+    let printer = DateTimePrinter::new().precision(Some(3));
+    let mut text = printer.datetime_to_string(&in_utc(ms));
+    text.push('Z');
+    text
 }
 
 /// Formats Unix milliseconds for file names, in seconds: `20260102T030405Z`, UTC.
 pub fn stamp(ms: u64) -> String {
-    rfc3339(ms)
-        .split('.')
-        .next()
-        .unwrap_or_default()
-        .replace(['-', ':'], "")
-        + "Z"
+    let printer = DateTimePrinter::new().precision(Some(0));
+    let mut text = printer.datetime_to_string(&in_utc(ms));
+    text.retain(|character| !matches!(character, '-' | ':'));
+    text.push('Z');
+    text
 }
 
 /// Returns the number of whole months from January 1970 to these Unix milliseconds, in UTC.
 pub fn month_number(ms: u64) -> u64 {
-    let (year, month, _) = civil((ms / 86_400_000) as i64);
-    ((year - 1970) * 12 + month - 1).cast_unsigned()
+    let time = in_utc(ms);
+    (i64::from(time.year() - 1970) * 12 + i64::from(time.month() - 1)).cast_unsigned()
 }
 
-/// Returns the date `days` after 1970-01-01. Source: Hinnant, "chrono-Compatible Low-Level Date
-/// Algorithms", 2021.
-fn civil(days: i64) -> (i64, i64, i64) {
-    let shifted = days + 719_468;
-    let era = shifted.div_euclid(146_097);
-    let day_of_era = shifted.rem_euclid(146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 {
-        shifted_month + 3
-    } else {
-        shifted_month - 9
-    };
-    (year_of_era + era * 400 + i64::from(month <= 2), month, day)
+fn in_utc(ms: u64) -> DateTime {
+    UNIX_EPOCH.saturating_add(Duration::from_millis(ms))
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    /// The last millisecond of the year 9999.
+    const LAST_MS: u64 = 253_402_300_799_999;
 
     #[test]
     fn timestamps() {
@@ -57,5 +57,34 @@ mod tests {
         assert_eq!(rfc3339(951_782_400_123), "2000-02-29T00:00:00.123Z");
         assert_eq!(rfc3339(4_102_444_799_000), "2099-12-31T23:59:59.000Z");
         assert_eq!(stamp(1_767_323_045_006), "20260102T030405Z");
+    }
+
+    #[test]
+    fn times_are_printed_up_to_the_end_of_9999() {
+        #[rustfmt::skip]
+        let cases = [
+            (1,                   "1970-01-01T00:00:00.001Z", "19700101T000000Z", 0),
+            (86_399_999,          "1970-01-01T23:59:59.999Z", "19700101T235959Z", 0),
+            (1_709_251_199_990,   "2024-02-29T23:59:59.990Z", "20240229T235959Z", 649),
+            (4_107_542_400_000,   "2100-03-01T00:00:00.000Z", "21000301T000000Z", 1562),
+            (253_402_214_400_000, "9999-12-31T00:00:00.000Z", "99991231T000000Z", 96_359),
+            (LAST_MS,             "9999-12-31T23:59:59.999Z", "99991231T235959Z", 96_359),
+            (LAST_MS + 1,         "9999-12-31T23:59:59.999Z", "99991231T235959Z", 96_359),
+            (u64::MAX,            "9999-12-31T23:59:59.999Z", "99991231T235959Z", 96_359),
+        ];
+        for (ms, long, short, month) in cases {
+            assert_eq!(rfc3339(ms), long);
+            assert_eq!(stamp(ms), short);
+            assert_eq!(month_number(ms), month, "{long}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn printed_times_are_read_back(ms in 0..=LAST_MS) {
+            prop_assert_eq!(rfc3339(ms).len(), 24);
+            prop_assert_eq!(parse_rfc3339_ms(&rfc3339(ms)), Some(ms.cast_signed()));
+            prop_assert_eq!(parse_stamp(&stamp(ms)), Some(ms.cast_signed() / 1000));
+        }
     }
 }

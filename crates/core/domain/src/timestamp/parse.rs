@@ -1,4 +1,13 @@
-//! Reads the forms of time that requests use.
+//! Reads the forms of time that requests and stored documents use.
+//!
+//! This module splits a text into its fields, and `jiff` checks the date and counts the days. The
+//! parsers of `jiff` and `httpdate` cannot take the text itself. They refuse forms that stored
+//! policies can contain, such as `2030-1-1` or a fraction of twelve digits, and forms that clients
+//! send, such as `1 sep 2023 1:01:01 UTC` (ADR 140).
+
+use jiff::civil::DateTime;
+
+use super::UNIX_EPOCH;
 
 /// Reads `20130524T000000Z`, the form in signatures. Returns Unix seconds.
 pub fn parse_stamp(text: &str) -> Option<i64> {
@@ -26,7 +35,8 @@ pub fn parse_rfc3339_ms(text: &str) -> Option<i64> {
     if fraction.is_empty() || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    let ms = number(&format!("{fraction:0<3}")[..3])?;
+    let fraction = fraction.get(..3).unwrap_or(fraction);
+    let ms = number(fraction)? * 10_i64.pow(3 - fraction.len() as u32);
     Some((seconds(three(date, '-')?, three(time, ':')?)? - offset(zone)?) * 1000 + ms)
 }
 
@@ -115,33 +125,13 @@ fn number(text: &str) -> Option<i64> {
     })
 }
 
+/// Returns the Unix seconds of a date and a time in UTC, if they exist.
 fn seconds([year, month, day]: [i64; 3], [hour, minute, second]: [i64; 3]) -> Option<i64> {
-    let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    let days = match month {
-        2 => 28 + i64::from(leap),
-        4 | 6 | 9 | 11 => 30,
-        1..=12 => 31,
-        _ => return None,
-    };
-    // A leap second has the number 60.
-    let valid = (1..=9999).contains(&year)
-        && (1..=days).contains(&day)
-        && hour < 24
-        && minute < 60
-        && second <= 60;
-    valid.then(|| days_since_1970(year, month, day) * 86_400 + hour * 3600 + minute * 60 + second)
-}
-
-/// Source: Hinnant, "chrono-Compatible Low-Level Date Algorithms", 2021.
-fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
-    // The year begins in March, so that the leap day is its last.
-    let year = if month <= 2 { year - 1 } else { year };
-    let month = (month + 9) % 12;
-    let era = year.div_euclid(400);
-    let year_of_era = year.rem_euclid(400);
-    let day_of_year = (153 * month + 2) / 5 + day - 1;
-    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    era * 146_097 + day_of_era - 719_468
+    let year = i16::try_from(year).ok().filter(|year| *year > 0)?;
+    let [month, day, hour, minute] = [month, day, hour, minute].map(|part| i8::try_from(part).ok());
+    let start = DateTime::new(year, month?, day?, hour?, minute?, 0, 0).ok()?;
+    // A leap second has the number 60, which `jiff` does not know.
+    (second <= 60).then(|| start.duration_since(UNIX_EPOCH).as_secs() + second)
 }
 
 #[cfg(test)]
@@ -229,6 +219,43 @@ mod tests {
             "2013-05-24T00:00:00.Z",
         ] {
             assert_eq!(parse_rfc3339(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn each_form_that_a_stored_policy_can_contain_is_read() {
+        #[rustfmt::skip]
+        let cases = [
+            ("2030-1-1",                       Some(1_893_456_000_000)),
+            ("2030-01-01T9:5:0z",              Some(1_893_488_700_000)),
+            ("02030-001-01T00:00:00Z",         Some(1_893_456_000_000)),
+            ("2030-01-01T00:00:00.5Z",         Some(1_893_456_000_500)),
+            ("2030-01-01T00:00:00.05Z",        Some(1_893_456_000_050)),
+            ("2030-01-01T00:00:00.0059999Z",   Some(1_893_456_000_005)),
+            ("2030-01-01T02:00:00+02:",        Some(1_893_456_000_000)),
+            ("2030-01-01T00:00:00-00:00",      Some(1_893_456_000_000)),
+            ("2029-12-31T23:59:60Z",           Some(1_893_456_000_000)),
+            ("20291231T235960Z",               Some(1_893_456_000_000)),
+            ("1969-12-31T23:59:59.999Z",       Some(-1)),
+            ("0001-01-01T00:00:00+23:59",      Some(-62_135_683_140_000)),
+            ("9999-12-31",                     Some(253_402_214_400_000)),
+            ("9999-12-31T23:59:59Z",           Some(253_402_300_799_000)),
+            ("9999-12-31T23:59:59-08:00",      Some(253_402_329_599_000)),
+            ("0000-01-01",                     None),
+            ("10000-01-01",                    None),
+            ("67566-01-01",                    None),
+            ("2030-257-01",                    None),
+            ("2030-00-01",                     None),
+            ("2030-01-00",                     None),
+            ("2100-02-29",                     None),
+            ("2030-01-01T24:00:00Z",           None),
+            ("2030-01-01T00:60:00Z",           None),
+            ("2030-01-01T00:00:61Z",           None),
+            ("2030-01-01T00:00:00Z[UTC]",      None),
+            ("20300101",                       None),
+        ];
+        for (text, ms) in cases {
+            assert_eq!(parse_rfc3339_ms(text), ms, "{text}");
         }
     }
 }

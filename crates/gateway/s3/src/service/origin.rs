@@ -7,7 +7,7 @@ use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use bootstrap::proxies::{ForwardedTls, UnverifiedClients};
 use bootstrap::server::TlsVersion;
-use domain::timestamp::parse_rfc3339;
+use domain::timestamp::parse_stamp;
 use iam::access::{OTHER_SOURCE_IPS, SOURCE_IP, time_value};
 
 use super::S3Service;
@@ -55,18 +55,10 @@ pub(super) enum Place {
 impl Signing {
     /// Describes Signature Version 4. `stamp` is the time in a URL or a form.
     pub fn v4(place: Place, stamp: Option<&str>) -> Self {
-        let parse = |text: &str| {
-            let (year, month, day) = (text.get(..4)?, text.get(4..6)?, text.get(6..11)?);
-            parse_rfc3339(&format!(
-                "{year}-{month}-{day}:{}:{}",
-                text.get(11..13)?,
-                text.get(13..)?
-            ))
-        };
         Self {
             place,
             is_v4: true,
-            signed_s: stamp.and_then(parse),
+            signed_s: stamp.and_then(parse_stamp),
         }
     }
 

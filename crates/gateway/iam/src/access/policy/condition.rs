@@ -188,7 +188,7 @@ impl Condition {
         let is_narrow = |expected: &Template| match self.operator {
             Operator::Equals | Operator::EqualsIgnoreCase | Operator::Like => expected.is_exact(),
             Operator::Address => Network::parse(expected.text())
-                .is_some_and(|net| net.bits >= if net.address.is_ipv4() { 8 } else { 32 }),
+                .is_some_and(|net| net.prefix_len() >= if net.is_ipv4() { 8 } else { 32 }),
             Operator::Null | Operator::Bool | Operator::Number(_) | Operator::Date(_) => false,
         };
         #[rustfmt::skip]

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use admin_api::endpoints::responses::SealedSettings;
 use bootstrap::Secret;
 use bootstrap::seal::{Purpose, SealError, Sealer};
-use domain::id::{hex, unhex};
+use domain::id::{hex, unhex_to_vec};
 use domain::secret::Sealed;
 use platform::Entropy;
 
@@ -39,10 +39,7 @@ impl GivenSettings {
 
     /// Decrypts the settings with the cluster secret, as the operator knows it.
     pub fn open(response: &SealedSettings, secret: &Secret) -> Result<Self, SealError> {
-        let mut bytes = vec![0; response.sealed.len() / 2];
-        if !unhex(&response.sealed, &mut bytes) {
-            return Err(SealError::Damaged);
-        }
+        let bytes = unhex_to_vec(&response.sealed).ok_or(SealError::Damaged)?;
         let forms = crate::secret::forms(secret);
         let sealer = Sealer::new(forms.iter().map(Secret::expose));
         let json = sealer.open(Purpose::Config, SEALED_AS, &Sealed(bytes))?;

@@ -55,19 +55,8 @@ impl std::fmt::Debug for Rotation {
 impl Rotation {
     /// Returns the bytes of the secret. The error does not contain them.
     pub fn secret(&self) -> Result<Vec<u8>, String> {
-        let digits: Option<Vec<u8>> = self
-            .secret_hex
-            .chars()
-            .map(|char| char.to_digit(16).map(|digit| digit as u8))
-            .collect();
-        let digits = digits.filter(|digits| digits.len() % 2 == 0);
-        let bytes: Vec<u8> = match digits {
-            Some(digits) => digits
-                .chunks(2)
-                .map(|pair| pair[0] << 4 | pair[1])
-                .collect(),
-            None => return Err("secret_hex is not hex; expected two hex digits a byte".into()),
-        };
+        let bytes = domain::id::unhex_to_vec(&self.secret_hex.to_ascii_lowercase())
+            .ok_or("secret_hex is not hex; expected two hex digits a byte")?;
 
         match bytes.len() {
             MIN_SECRET_BYTES..=1024 => Ok(bytes),

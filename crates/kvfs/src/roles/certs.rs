@@ -12,6 +12,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use bootstrap::shell;
 use cli::Session;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -30,13 +31,8 @@ pub fn dev(session: &mut Session<'_>, dir: &Path, hosts: &[String]) -> Result<()
     let ca_key = KeyPair::generate()?;
     // Make the CA's name unique. If two CAs had the same name, a certificate from the wrong one
     // would be reported as a bad signature, and not as an unknown issuer.
-    let number: String = ca_key
-        .public_key_raw()
-        .iter()
-        .rev()
-        .take(4)
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let public_key = ca_key.public_key_raw();
+    let number = domain::id::hex(&public_key[public_key.len() - 4..]);
     let mut ca = named(&format!("kvfs development CA {number}"), Vec::new())?;
     ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     ca.key_usages = vec![
@@ -128,12 +124,12 @@ fn say(session: &mut Session<'_>, dir: &Path, names: &[String]) -> Result<()> {
         writeln!(
             out,
             "# Start with: kvfs server --tls-dir {}",
-            quoted(&dir.to_string_lossy())
+            shell::quote(&dir.to_string_lossy())
         )?;
         writeln!(
             out,
             "# Sign in with: kvfs login URL --ca {}",
-            quoted(&file("ca.pem"))
+            shell::quote(&file("ca.pem"))
         )?;
         writeln!(out, "# The certificate is valid for {}.", names.join(", "))?;
         write_variables(out, &settings, io::stdout().is_terminal())
@@ -153,19 +149,7 @@ fn write_variables(
     writeln!(out, "# Only the separate roles need these settings:")?;
     settings
         .iter()
-        .try_for_each(|(name, value)| writeln!(out, "export {name}={}", quoted(value)))
-}
-
-/// Quotes text for a shell, if necessary.
-fn quoted(text: &str) -> String {
-    let plain = text
-        .chars()
-        .all(|letter| letter.is_ascii_alphanumeric() || "/._-+".contains(letter));
-    if plain {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', "'\\''"))
-    }
+        .try_for_each(|(name, value)| writeln!(out, "export {name}={}", shell::quote(value)))
 }
 
 #[cfg(test)]

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use domain::id::hex;
 use tokio::time::Instant;
 
 use crate::cluster::{DemoError, ProcessId};
 use crate::hrw;
 use crate::sizes::describe_sizes;
-use crate::stage::{ExpectedPlacement, Stage, hex, parse_id};
+use crate::stage::{ExpectedPlacement, Stage, parse_id};
 use crate::words::Words;
 
 /// Timeout for a condition to become true. Generous, so that a busy machine does not fail a demo.

@@ -10,13 +10,14 @@ use admin_api::endpoints::{
 };
 use admin_api::keys::Rotation;
 use admin_api::status::CoordChange;
+use domain::id::hex;
 use domain::registry::NodeLabels;
 use tokio::time::Instant;
 
 use crate::cluster::{Condition, DemoError, ProcessId};
 use crate::disks::{CONDITION_TIMEOUT, POLL_INTERVAL};
 use crate::environment::url_secret;
-use crate::stage::{Stage, hex};
+use crate::stage::Stage;
 use crate::words::Words;
 
 impl Stage {

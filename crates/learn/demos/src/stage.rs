@@ -11,6 +11,7 @@ use admin_api::endpoints::STATUS;
 use client::Download;
 use client::native::{PutChunk, PutResponse, PutStripe};
 use domain::ChunkId;
+use domain::id::hex;
 use domain::registry::NodeState;
 use platform::Clock;
 
@@ -458,9 +459,4 @@ impl Stage {
 pub fn parse_id(hex: &str) -> Result<ChunkId, DemoError> {
     hex.parse()
         .map_err(|error| DemoError::usage(format!("`{hex}` is not a chunk id: {error}")))
-}
-
-/// Returns the bytes as lowercase hex digits.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

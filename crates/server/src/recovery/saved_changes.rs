@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use consensus::LOST_CHANGES_FILE;
 use consensus::snapshot::{Header, Reader};
 use domain::member::server_of;
@@ -187,10 +187,7 @@ pub async fn give_up(network: &Network, files: &[SavedChanges]) -> Result<()> {
 pub async fn fetch_part(network: &Network, file: &SavedChanges, offset: u64) -> Result<Vec<u8>> {
     let request = Request::ReadSavedChanges(file.end, offset);
     let text = calls::send::<String>(network, &file.server, request).await?;
-    let mut bytes = vec![0; text.len() / 2];
-    let is_hex = domain::id::unhex(&text, &mut bytes);
-    ensure!(is_hex, "its response is not hexadecimal");
-    Ok(bytes)
+    domain::id::unhex_to_vec(&text).context("its response is not hexadecimal")
 }
 
 fn paths(saved_files: &SavedChangeFiles) -> Vec<PathBuf> {

@@ -262,7 +262,9 @@ impl TryFrom<String> for FileName {
 
 impl Point {
     pub(crate) fn backup(&self) -> Option<BackupRef> {
-        decode_list(&unhex(&self.metadata_backup_hex)?).ok()?.pop()
+        decode_list(&domain::id::unhex_to_vec(&self.metadata_backup_hex)?)
+            .ok()?
+            .pop()
     }
 }
 
@@ -416,11 +418,6 @@ pub fn listed_ids(list: &[u8]) -> impl Iterator<Item = ChunkId> {
 pub fn derive(key: &[u8; 32], text: &str) -> [u8; 32] {
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes());
     tag.as_ref().try_into().expect("SHA-256 has 32 bytes")
-}
-
-pub fn unhex(text: &str) -> Option<Vec<u8>> {
-    let mut bytes = vec![0; text.len() / 2];
-    domain::id::unhex(text, &mut bytes).then_some(bytes)
 }
 
 fn stored_bytes(chunks: &[Chunk]) -> u64 {

@@ -8,12 +8,12 @@
 use admin_api::AdminError;
 use anyhow::{Result, bail, ensure};
 use bootstrap::BackupKey;
-use domain::id::hex;
+use domain::id::{hex, unhex_to_vec};
 use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
 use crate::format::{
-    self, Cipher, KEYS_FOLDER, LATEST_FORMAT, MAX_RECORD_BYTES, POINTS_FOLDER, Point, unhex,
+    self, Cipher, KEYS_FOLDER, LATEST_FORMAT, MAX_RECORD_BYTES, POINTS_FOLDER, Point,
 };
 use crate::reserve;
 
@@ -160,7 +160,7 @@ pub fn path(id: &str) -> String {
 
 async fn list(context: &Context) -> Result<Vec<(String, u64)>> {
     let mut files = context.target.list(KEYS_FOLDER).await?;
-    files.retain(|(path, _)| path.rsplit('/').next().and_then(unhex).is_some());
+    files.retain(|(path, _)| path.rsplit('/').next().and_then(unhex_to_vec).is_some());
     Ok(files)
 }
 
@@ -179,8 +179,9 @@ async fn read(
     let open = || {
         let file: KeyFile = serde_json::from_value(json).ok()?;
         let cipher = Cipher::new(backup_key.expose(), &path(&file.salt));
-        let KeyFileContent { key, cluster_id } = cipher.open_document(&unhex(&file.sealed)?)?;
-        let key = unhex(&key)?.try_into().ok()?;
+        let KeyFileContent { key, cluster_id } =
+            cipher.open_document(&unhex_to_vec(&file.sealed)?)?;
+        let key = unhex_to_vec(&key)?.try_into().ok()?;
         Some(TargetKey {
             key,
             cluster_id,

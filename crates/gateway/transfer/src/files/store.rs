@@ -174,10 +174,7 @@ async fn lacks_bucket(native: &Native, bucket: &str) -> Result<bool> {
 }
 
 fn from_hex(hex: &str) -> Result<Vec<u8>> {
-    let mut key = vec![0; hex.len() / 2];
-    domain::id::unhex(hex, &mut key)
-        .then_some(key)
-        .ok_or_else(invalid_key)
+    domain::id::unhex_to_vec(hex).ok_or_else(invalid_key)
 }
 
 fn invalid_key() -> TransferError {

@@ -120,7 +120,7 @@ fn spelled_out(text: &str) -> Option<Duration> {
 }
 
 /// Returns `number` × `length`. The number may have up to nine decimal places.
-pub(crate) fn scaled(number: &str, length: u64) -> Option<u128> {
+fn scaled(number: &str, length: u64) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if whole.len() + fraction.len() == 0 || whole.len() > 20 || fraction.len() > 9 {
         return None;

@@ -6,7 +6,8 @@
 use std::fmt::{self, Display};
 use std::str::FromStr;
 
-use crate::durations::scaled;
+use bytesize::{ParseOptions, UnitSystem};
+
 use crate::text::trimmed;
 
 /// A text that is no size, or too large a size.
@@ -15,7 +16,7 @@ use crate::text::trimmed;
 pub struct InvalidSize(String);
 
 /// Parses a size into a number of bytes. A fraction of a byte is dropped.
-pub fn parse<T: TryFrom<u128>>(text: &str) -> Result<T, InvalidSize> {
+pub fn parse<T: TryFrom<u64>>(text: &str) -> Result<T, InvalidSize> {
     let bytes = bytes(trimmed(text)).and_then(|bytes| bytes.try_into().ok());
     bytes.ok_or_else(|| InvalidSize(text.into()))
 }
@@ -30,7 +31,7 @@ pub fn parse_rate(text: &str) -> Result<u64, InvalidSize> {
     };
     // Refuse less than a byte, because a rate of zero can mean that there is no limit.
     let bits = bytes(&format!("{scaled}b")).filter(|bits| !(1..8).contains(bits));
-    let rate = bits.and_then(|bits| (bits / 8).try_into().ok());
+    let rate = bits.map(|bits| bits / 8);
     rate.ok_or_else(|| InvalidSize(text.into()))
 }
 
@@ -46,7 +47,8 @@ pub fn bits_warning(text: &str) -> Option<String> {
     })
 }
 
-/// Formats a size with three digits and a binary unit, such as `15.0 MiB`.
+/// Formats a size with three digits and a binary unit, such as `15.0 MiB`. The formats of
+/// `bytesize` have a fixed number of decimal places instead.
 pub fn human(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
     let mut value = bytes as f64;
@@ -67,7 +69,7 @@ pub fn human(bytes: u64) -> String {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Size<T>(pub T);
 
-impl<T: FromStr + TryFrom<u128>> FromStr for Size<T> {
+impl<T: FromStr + TryFrom<u64>> FromStr for Size<T> {
     type Err = InvalidSize;
 
     fn from_str(text: &str) -> Result<Self, InvalidSize> {
@@ -110,24 +112,22 @@ fn without_bit_unit(amount: &str) -> Option<&str> {
     Some(&amount[..scaled.len()])
 }
 
-fn bytes(text: &str) -> Option<u128> {
+fn bytes(text: &str) -> Option<u64> {
+    // Text from a web page can have a no-break space before the unit.
     let text = text.strip_prefix('+').unwrap_or(text);
-    let unit =
-        text.trim_start_matches(|character: char| character.is_ascii_digit() || character == '.');
-    let number = text.strip_suffix(unit)?;
-    let unit = unit.trim_start().to_ascii_lowercase();
-    if matches!(unit.as_str(), "" | "b") {
-        return number.parse().ok();
-    }
+    let text = text.replace(char::is_whitespace, " ");
+    let options = ParseOptions::default().short_units(UnitSystem::Iec);
+    let bytes = options.parse(&text).ok()?.as_u64();
 
-    let (prefix, suffix) = unit.split_at_checked(1)?;
-    let power = "kmgtp".find(prefix)? as u32 + 1;
-    let base: u64 = match suffix {
-        "" | "i" | "ib" => 1024,
-        "b" => 1000,
-        _ => return None,
+    // `bytesize` saturates if a size is too large, and reads `1.5` as one byte, although it is more
+    // likely that the unit was forgotten. Refuse both.
+    let count = text.trim_end_matches(['b', 'B', ' ']);
+    let is_exact = if count.ends_with(char::is_alphabetic) {
+        bytes < u64::MAX
+    } else {
+        count.parse::<u64>() == Ok(bytes)
     };
-    scaled(number, base.pow(power))
+    is_exact.then_some(bytes)
 }
 
 #[cfg(test)]
@@ -152,6 +152,12 @@ mod tests {
             ("5MB", 5_000_000),
             ("500GB", 500_000_000_000),
             ("0.1 TB", 100_000_000_000),
+            ("2.01 kB", 2010),
+            ("+.5M", 1 << 19),
+            ("1.K", 1 << 10),
+            ("007 b", 7),
+            ("1\u{a0}GiB", 1 << 30),
+            ("16383.999999999PiB", 18_446_744_073_708_425_716),
         ] {
             assert_eq!(parse(text), Ok(bytes), "{text:?}");
         }
@@ -169,6 +175,13 @@ mod tests {
             "5µ",
             "1k/s",
             "99999999999TiB",
+            "16384PiB",
+            "18446744073709551616",
+            "18446744073709551616 B",
+            "1.0",
+            "1.5B",
+            "1e3",
+            "1 000",
         ] {
             assert!(parse::<u64>(wrong).is_err(), "{wrong:?}");
         }

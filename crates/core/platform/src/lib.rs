@@ -1,10 +1,11 @@
 //! What a process needs from its machine, and the utilities that all asynchronous code shares.
 //!
 //! [`Disk`], [`Clock`] and [`Entropy`] are traits, so that the simulator can replace the machine.
-//! The other modules are checked locks, a pool of buffers, retries, and limits for rates. Nothing
-//! here depends on objects or on the messages between servers.
+//! The other modules are checked locks, a pool of buffers, caches, retries, and limits for rates.
+//! Nothing here depends on objects or on the messages between servers.
 
 pub mod background;
+pub mod cache;
 pub mod clock;
 pub mod disk;
 pub mod entropy;

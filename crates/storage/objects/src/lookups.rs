@@ -9,16 +9,16 @@
 //! chunks are verified. A change through *this* gateway is visible at once, and conditional writes
 //! are always decided by the coordinators.
 
-use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use api::metadata::LookupResult;
 use domain::record::ObjectName;
+use platform::cache::{self, Cache, Weighter};
 use platform::sync::Mutex;
 use tokio::time::Instant;
 
 /// The largest number of chunk references in the cache: about 10 MiB.
-const MAX_REFERENCES: usize = 65_536;
+const MAX_REFERENCES: u64 = 65_536;
 
 /// The cached lookups. With a time to live of 0 there are none.
 #[derive(Debug)]
@@ -27,12 +27,11 @@ pub(crate) struct Lookups {
     kept: Mutex<Kept>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Kept {
-    found: HashMap<ObjectName, (LookupResult, Instant)>,
-    /// Cached names, oldest first. Some may have been removed from the cache.
-    ages: VecDeque<(ObjectName, Instant)>,
-    references: usize,
+    found: Cache<ObjectName, (LookupResult, Instant), ByReferences>,
+    /// When the expired responses were last removed.
+    swept: Instant,
     /// Number of changes. A response is not cached if there was a change during the lookup.
     changes: u64,
 }
@@ -43,9 +42,14 @@ pub(crate) struct Begun(u64);
 
 impl Lookups {
     pub fn new(time_to_live: Duration) -> Self {
+        let kept = Kept {
+            found: cache::new(MAX_REFERENCES, ByReferences),
+            swept: Instant::now(),
+            changes: 0,
+        };
         Self {
             time_to_live,
-            kept: Mutex::default(),
+            kept: Mutex::new(kept),
         }
     }
 
@@ -71,12 +75,15 @@ impl Lookups {
         if kept.changes != begun.0 {
             return;
         }
+
+        // Expired responses would keep the space that the cache reserves for popular ones.
         let now = Instant::now();
-        kept.remove(name);
-        kept.references += cost(found);
+        if now - kept.swept >= self.time_to_live {
+            kept.swept = now;
+            kept.found
+                .retain(|_, (_, since)| now - *since < self.time_to_live);
+        }
         kept.found.insert(name.clone(), (found.clone(), now));
-        kept.ages.push_back((name.clone(), now));
-        kept.trim(now, self.time_to_live);
     }
 
     /// Removes `name` from the cache, because it is changed or could not be read.
@@ -86,7 +93,7 @@ impl Lookups {
         }
         let mut kept = self.kept.lock();
         kept.changes += 1;
-        kept.remove(name);
+        kept.found.remove(name);
     }
 
     /// Removes these objects from the cache when the result is dropped. A caller holds the result
@@ -118,33 +125,12 @@ impl Drop for ForgetAfter<'_> {
     }
 }
 
-fn cost(found: &LookupResult) -> usize {
-    found.first.references() + 1
-}
+#[derive(Clone)]
+struct ByReferences;
 
-impl Kept {
-    fn remove(&mut self, name: &ObjectName) {
-        if let Some((found, _)) = self.found.remove(name) {
-            self.references -= cost(&found);
-        }
-    }
-
-    /// Removes old entries, and the oldest ones if there are too many.
-    fn trim(&mut self, now: Instant, time_to_live: Duration) {
-        while let Some((name, since)) = self.ages.front().cloned() {
-            let crowded = self.references > MAX_REFERENCES || self.ages.len() > MAX_REFERENCES;
-            if !crowded && now.duration_since(since) < time_to_live {
-                break;
-            }
-            self.ages.pop_front();
-            if self
-                .found
-                .get(&name)
-                .is_some_and(|(_, kept_since)| *kept_since == since)
-            {
-                self.remove(&name);
-            }
-        }
+impl Weighter<ObjectName, (LookupResult, Instant)> for ByReferences {
+    fn weight(&self, _: &ObjectName, (found, _): &(LookupResult, Instant)) -> u64 {
+        found.first.references() as u64 + 1
     }
 }
 
@@ -217,11 +203,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn cache_is_bounded_and_off_by_default() {
         let lookups = Lookups::new(Duration::from_secs(3600));
-        for nth in 0..MAX_REFERENCES as u64 + 10 {
+        for nth in 0..MAX_REFERENCES + 10 {
             lookups.put(&name(&format!("{nth}")), &found(nth), lookups.begin());
+            assert!(lookups.get(&name("0")).is_some(), "a popular object stays");
         }
-        assert_eq!(lookups.kept.lock().references, MAX_REFERENCES);
-        assert!(lookups.get(&name("0")).is_none() && lookups.get(&name("11")).is_some());
+        assert_eq!(lookups.kept.lock().found.weight(), MAX_REFERENCES);
+        let newest = name(&format!("{}", MAX_REFERENCES + 9));
+        assert!(lookups.get(&newest).is_some());
         let off = Lookups::new(Duration::ZERO);
         off.put(&name("k"), &found(1), off.begin());
         assert!(off.get(&name("k")).is_none());

@@ -7,7 +7,6 @@
 //! stored content of a version) never change. Changing an object's redundancy creates a new body,
 //! and moving a chunk does not affect the list, which names no nodes.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -15,6 +14,7 @@ use domain::LogPosition;
 use domain::compression::{Compressed, Encoding};
 use domain::encryption::Envelope;
 use domain::version::PartRef;
+use platform::cache::{self, Cache, Weighter};
 use platform::sync::Mutex;
 
 use crate::compression::BodyForm;
@@ -134,33 +134,31 @@ pub(crate) struct ListId {
     pub created_ms: u64,
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct PartLists(Mutex<Cached>);
+#[derive(Debug)]
+pub(crate) struct PartLists(Mutex<Cache<ListId, Arc<PartList>, ByParts>>);
 
-#[derive(Debug, Default)]
-struct Cached {
-    lists: BTreeMap<ListId, Arc<PartList>>,
-    oldest_first: VecDeque<ListId>,
-    parts: usize,
+#[derive(Clone)]
+struct ByParts;
+
+impl Weighter<ListId, Arc<PartList>> for ByParts {
+    fn weight(&self, _: &ListId, list: &Arc<PartList>) -> u64 {
+        list.parts.len().max(MAX_PARTS / MAX_LISTS) as u64
+    }
+}
+
+impl Default for PartLists {
+    fn default() -> Self {
+        Self(Mutex::new(cache::new(MAX_PARTS as u64, ByParts)))
+    }
 }
 
 impl PartLists {
     pub fn get(&self, id: ListId) -> Option<Arc<PartList>> {
-        self.0.lock().lists.get(&id).cloned()
+        self.0.lock().get(&id).cloned()
     }
 
     pub fn put(&self, id: ListId, list: &Arc<PartList>) {
-        let mut cached = self.0.lock();
-        if cached.lists.insert(id, list.clone()).is_none() {
-            cached.oldest_first.push_back(id);
-            cached.parts += list.parts.len();
-        }
-        while (cached.parts > MAX_PARTS || cached.lists.len() > MAX_LISTS)
-            && let Some(oldest) = cached.oldest_first.pop_front()
-            && let Some(removed) = cached.lists.remove(&oldest)
-        {
-            cached.parts -= removed.parts.len();
-        }
+        self.0.lock().insert(id, list.clone());
     }
 }
 
@@ -189,13 +187,25 @@ mod tests {
         assert_eq!(list.index_of(&(5..11)), None);
     }
 
-    #[test]
-    fn the_oldest_list_leaves_a_full_cache() {
-        let id = |body| ListId {
+    fn id(body: u64) -> ListId {
+        ListId {
             body: LogPosition(body),
             lease: LogPosition(1),
             created_ms: 0,
-        };
+        }
+    }
+
+    #[test]
+    fn the_number_of_short_lists_is_limited() {
+        let cache = PartLists::default();
+        for body in 0..2 * MAX_LISTS as u64 {
+            cache.put(id(body), &list(&[1]));
+        }
+        assert_eq!(cache.0.lock().len(), MAX_LISTS);
+    }
+
+    #[test]
+    fn an_unused_list_leaves_a_full_cache() {
         let cache = PartLists::default();
         let half = list(&vec![1; MAX_PARTS / 2]);
         for body in [1, 2, 2, 3] {

@@ -26,10 +26,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use datapath::{Part, compute};
 use domain::stripe::Unit;
+use platform::cache::{self, Cache, OptionsBuilder, Weighter};
 use platform::pages;
 use platform::sync::Mutex;
-use quick_cache::unsync::Cache;
-use quick_cache::{OptionsBuilder, Weighter};
 
 use crate::memory::{Memory, SHORT_RANGE_BYTES};
 use crate::part_lists::ListId;
@@ -191,13 +190,12 @@ impl RecentMisses {
 impl ReadCache {
     /// Creates a cache that takes at most `limit` bytes together with the `requests`.
     pub fn new(limit: usize, requests: Memory) -> Self {
-        let options = OptionsBuilder::new()
+        let mut options = OptionsBuilder::new();
+        options
             .weight_capacity(whole_steps(limit))
-            .hot_allocation(1.0 - 1.0 / STEPS as f64)
-            .build()
-            .expect("the capacity is set");
+            .hot_allocation(1.0 - 1.0 / STEPS as f64);
         let state = State {
-            ranges: Cache::with_options(options, ByLength, Default::default(), Default::default()),
+            ranges: cache::with_options(&mut options, ByLength),
             misses: RecentMisses::default(),
             sweeps: 0,
         };

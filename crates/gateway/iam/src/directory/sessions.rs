@@ -5,20 +5,19 @@
 //! of its session policy. A directory never changes, so a remembered token becomes invalid only if
 //! it expires, or if the keys of an account change, which are kept outside of the directory.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
+use platform::cache::{self, Cache, UnitWeighter};
 use platform::sync::Mutex;
 
 use crate::access::Caller;
 
 /// Maximum number of cached tokens. Each takes at most 13 KiB, and most take less than 1 KiB.
-const MAX_SESSIONS: usize = 1024;
+const MAX_SESSIONS: u64 = 1024;
 
 /// Verified credentials by their access key id.
-#[derive(Default)]
-pub(crate) struct Sessions(Mutex<HashMap<String, Arc<Verified>>>);
+pub(crate) struct Sessions(Mutex<Cache<String, Arc<Verified>>>);
 
 pub(crate) struct Verified {
     pub token: String,
@@ -41,13 +40,13 @@ impl Sessions {
     }
 
     pub fn keep(&self, id: &str, verified: &Arc<Verified>) {
-        let mut all = self.0.lock();
-        if all.len() >= MAX_SESSIONS {
-            // Simply empty the full cache. Tokens that are still in use return to it with their
-            // next request.
-            all.clear();
-        }
-        all.insert(id.into(), verified.clone());
+        self.0.lock().insert(id.into(), verified.clone());
+    }
+}
+
+impl Default for Sessions {
+    fn default() -> Self {
+        Self(Mutex::new(cache::new(MAX_SESSIONS, UnitWeighter)))
     }
 }
 

@@ -3,21 +3,22 @@
 //! Deriving a signing key takes four HMACs, twice as much hashing as the rest of a signature. The
 //! cache is indexed by the secret, so the key of a changed or removed secret is never used again.
 
-use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
 use aws_lc_rs::hmac::{HMAC_SHA256, Key};
 use domain::sigv4::signing_key;
+use platform::cache::{self, Cache, UnitWeighter};
 use platform::sync::RwLock;
 
-/// The cache is cleared when it reaches this many keys.
-const MAX_KEYS: usize = 4096;
+/// Maximum number of cached keys.
+const MAX_KEYS: u64 = 4096;
 
 /// A signing key, and an HMAC state that is already initialized with that key.
 type DayKey = Arc<([u8; 32], Key)>;
 
 /// The cached signing keys, by credential scope and secret.
-static KEYS: LazyLock<RwLock<HashMap<Vec<u8>, DayKey>>> = LazyLock::new(RwLock::default);
+static KEYS: LazyLock<RwLock<Cache<Vec<u8>, DayKey>>> =
+    LazyLock::new(|| RwLock::new(cache::new(MAX_KEYS, UnitWeighter)));
 
 /// Returns the signing key for `secret` and `scope`, if `is_right` accepts it. Rejected keys are
 /// not cached, so that strangers cannot displace the keys of real clients.
@@ -31,11 +32,7 @@ pub fn accepted(secret: &[u8], scope: &str, is_right: impl Fn(&Key) -> bool) -> 
     });
     let bytes = is_right(&key.1).then_some(key.0)?;
     if is_new {
-        let mut keys = KEYS.write();
-        if keys.len() >= MAX_KEYS {
-            keys.clear();
-        }
-        keys.insert(name, key);
+        KEYS.write().insert(name, key);
     }
     Some(bytes)
 }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::docs::Origin;
 use crate::manual::{self, Entry};
-use crate::markdown::{replace_links, replace_prose, resolve};
+use crate::markdown::{links, replace_links, replace_prose, resolve};
 
 /// Texts of files by their paths.
 pub type Files = BTreeMap<String, String>;
@@ -60,8 +60,10 @@ impl<'a> Story<'a> {
 pub fn stories(files: &Files) -> BTreeSet<Story<'_>> {
     let pages = files.iter().filter(|(path, _)| path.starts_with(BOOK));
     pages
-        .flat_map(|(_, text)| text.split("](").skip(1))
-        .filter_map(|after| Story::parse(after.split(')').next()?))
+        .flat_map(|(_, text)| {
+            let links = links(text).into_iter();
+            links.filter_map(move |link| Story::parse(&text[link.span?]))
+        })
         .collect()
 }
 
@@ -113,33 +115,32 @@ pub fn place(path: &str) -> String {
 /// Converts a page in Markdown.
 fn page(files: &Files, path: &str, text: &str) -> String {
     let up = "../".repeat(place(path).matches('/').count());
-    let mut player = None;
-    let mut has_player = false;
-    replace_prose(text, |_, line| {
+    let mut first_story = None;
+    let text = replace_links(text, |link| {
+        let Some(query) = link.target.strip_prefix(LAB) else {
+            return target(files, path, &up, &link.target);
+        };
+        let story = format!("{up}lab/index.html?{query}");
+        first_story.get_or_insert_with(|| (link.line, story.clone()));
+        story
+    });
+
+    replace_prose(&text, |number, line| {
         if let Some(Origin::Source { file, .. }) = Origin::parse(line) {
             let link = format!("{up}{}", place(file));
             return format!("<p class=\"origin\"><a href=\"{link}\">{file}</a></p>\n");
         }
         // Embed the lab's player at the first empty line after the page's first link to a story.
-        if line.is_empty() {
-            return player.take().unwrap_or_default();
+        if line.is_empty()
+            && let Some((_, story)) = first_story.take_if(|(linked_at, _)| *linked_at < number)
+        {
+            return format!(
+                "\n<div class=\"lab\"><iframe src=\"{}\" title=\"Recorded story\" \
+                 loading=\"lazy\"></iframe></div>\n",
+                escape(&story)
+            );
         }
-        let line = replace_links(&line.replace(START, ""), |link| {
-            let Some(query) = link.strip_prefix(LAB) else {
-                return target(files, path, &up, link);
-            };
-            let link = format!("{up}lab/index.html?{query}");
-            if !has_player {
-                has_player = true;
-                player = Some(format!(
-                    "\n<div class=\"lab\"><iframe src=\"{}\" title=\"Recorded story\" \
-                     loading=\"lazy\"></iframe></div>\n",
-                    escape(&link)
-                ));
-            }
-            link
-        });
-        link_files(files, &up, &line)
+        link_files(files, &up, &line.replace(START, ""))
     })
 }
 
@@ -321,18 +322,14 @@ End.
     fn links_of_all_pages_lead_into_the_site() {
         let site = convert(&tree::files(&crate::root().unwrap()).unwrap());
         for (path, text) in site.iter().filter(|(path, _)| path.ends_with(".md")) {
-            replace_prose(text, |_, line| {
-                replace_links(line, |link| {
-                    let target = link.split(['#', '?']).next().unwrap_or_default();
-                    let is_inside = !target.is_empty() && !target.contains(':');
-                    let to = resolve(path, target).filter(|_| is_inside);
-                    // The lab's page is added later.
-                    let works =
-                        to.is_none_or(|to| site.contains_key(&to) || to.starts_with("lab/"));
-                    assert!(works, "{path}: {link}");
-                    String::new()
-                })
-            });
+            for link in links(text) {
+                let target = link.target.split(['#', '?']).next().unwrap_or_default();
+                let is_inside = !target.is_empty() && !target.contains(':');
+                let to = resolve(path, target).filter(|_| is_inside);
+                // The lab's page is added later.
+                let works = to.is_none_or(|to| site.contains_key(&to) || to.starts_with("lab/"));
+                assert!(works, "{path}: {}", link.target);
+            }
         }
     }
 }

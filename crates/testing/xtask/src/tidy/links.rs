@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use pulldown_cmark::{Event, Tag, TagEnd};
+
 use super::Finding;
 use super::tree::Tree;
 use crate::manual::{INDEX, RELEASED_LINKS};
-use crate::markdown::{replace_links, replace_prose, resolve};
+use crate::markdown::{links, parse, resolve};
 
 /// Finds relative links in Markdown files to missing files or headings.
 pub fn check(tree: &Tree) -> Vec<Finding> {
@@ -14,7 +16,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
         .flat_map(|(path, text)| {
             links(text)
                 .into_iter()
-                .filter_map(|(line, link)| broken(tree, path, line, &link))
+                .filter_map(|link| broken(tree, path, link.line, &link.target))
         })
         .collect()
 }
@@ -77,31 +79,25 @@ fn is_there(tree: &Tree, target: &str) -> bool {
         || tree.files.keys().any(|path| path.starts_with(&below))
 }
 
-/// Returns the targets of all links with their lines. Links in code are ignored.
-fn links(text: &str) -> Vec<(usize, String)> {
-    let mut links = Vec::new();
-    replace_prose(text, |number, line| {
-        replace_links(line, |target| {
-            links.push((number, target.to_string()));
-            String::new()
-        })
-    });
-    links
-}
-
 /// Returns the anchors of a page: its headings, and each `<a id="…">`.
 fn anchors(page: &str) -> BTreeSet<String> {
     let mut anchors = BTreeSet::new();
-    replace_prose(page, |_, line| {
-        let heading = line.trim_start_matches('#');
-        if heading.len() < line.len() && heading.starts_with(' ') {
-            anchors.insert(anchor(heading.trim()));
+    let mut heading = String::new();
+    for event in parse(page) {
+        match event {
+            Event::Start(Tag::Heading { .. }) => heading.clear(),
+            Event::Text(text) | Event::Code(text) => heading.push_str(&text),
+            Event::End(TagEnd::Heading(_)) => {
+                anchors.insert(anchor(&heading));
+            }
+            Event::Html(html) | Event::InlineHtml(html) => {
+                for rest in html.split("<a id=\"").skip(1) {
+                    anchors.extend(rest.split_once('"').map(|(id, _)| id.to_string()));
+                }
+            }
+            _ => {}
         }
-        for rest in line.split("<a id=\"").skip(1) {
-            anchors.extend(rest.split_once('"').map(|(id, _)| id.to_string()));
-        }
-        String::new()
-    });
+    }
     anchors
 }
 
@@ -154,6 +150,11 @@ mod tests {
             ("[out](https://example.org/x.md)", None),
             ("`[code](nowhere.md)`\n```\n[code](nowhere.md)\n```\n", None),
             ("# Own heading\n[here](#own-heading)", None),
+            ("# The `x` of [b](../b.md)\n[here](#the-x-of-b)", None),
+            (
+                "[b][c]\n\n[c]: c.md",
+                Some("the link `c.md` refers to a missing file"),
+            ),
             (
                 "[b](b.md)",
                 Some("the link `b.md` refers to a missing file"),

@@ -6,18 +6,23 @@
 
 use std::ops::Range;
 
-use serde::{Deserialize, Serialize};
+use rangemap::RangeSet;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize};
 
-/// Sorted ranges that do not touch, each as its first number and the number after its last.
+/// Each range is stored as its first number and the number after its last.
+///
+/// [`RangeSet`] panics at an empty range. The numbers come from the files of a backup target, so
+/// this type keeps such ranges away from it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NumberSet(Vec<(u64, u64)>);
+pub struct NumberSet(#[serde(deserialize_with = "read_ranges")] RangeSet<u64>);
 
 impl NumberSet {
     /// Returns the set of these single numbers.
     pub fn of(numbers: impl IntoIterator<Item = u64>) -> Self {
         numbers
             .into_iter()
-            .map(|number| number..number + 1)
+            .map(|number| number..number.saturating_add(1))
             .collect()
     }
 
@@ -26,12 +31,11 @@ impl NumberSet {
     }
 
     pub fn contains(&self, number: u64) -> bool {
-        let at = self.0.partition_point(|(_, end)| *end <= number);
-        self.0.get(at).is_some_and(|(start, _)| *start <= number)
+        self.0.contains(&number)
     }
 
     pub fn ranges(&self) -> impl Iterator<Item = Range<u64>> {
-        self.0.iter().map(|(start, end)| *start..*end)
+        self.0.iter().cloned()
     }
 
     /// Returns this set together with further ranges.
@@ -41,31 +45,33 @@ impl NumberSet {
 
     /// Returns the parts of `within` that are not in the set.
     pub fn gaps(&self, within: Range<u64>) -> Vec<Range<u64>> {
-        let mut gaps = Vec::new();
-        let mut next = within.start;
-        for range in self.ranges() {
-            gaps.push(next..range.start.min(within.end));
-            next = next.max(range.end);
-        }
-        gaps.push(next..within.end);
-        gaps.retain(|gap| !gap.is_empty());
-        gaps
+        self.0.gaps(&within).collect()
     }
 }
 
 impl FromIterator<Range<u64>> for NumberSet {
     fn from_iter<T: IntoIterator<Item = Range<u64>>>(ranges: T) -> Self {
-        let mut sorted = Vec::from_iter(ranges.into_iter().filter(|range| !range.is_empty()));
-        sorted.sort_unstable_by_key(|range| range.start);
-        let mut merged: Vec<(u64, u64)> = Vec::new();
-        for range in sorted {
-            match merged.last_mut() {
-                Some((_, end)) if range.start <= *end => *end = range.end.max(*end),
-                _ => merged.push((range.start, range.end)),
-            }
-        }
-        Self(merged)
+        Self(
+            ranges
+                .into_iter()
+                .filter(|range| !range.is_empty())
+                .collect(),
+        )
     }
+}
+
+fn read_ranges<'de, D: Deserializer<'de>>(deserializer: D) -> Result<RangeSet<u64>, D::Error> {
+    let pairs = Vec::<(u64, u64)>::deserialize(deserializer)?;
+    let checked = pairs.into_iter().map(|(start, end)| {
+        if start < end {
+            Ok(start..end)
+        } else {
+            Err(D::Error::custom(format!(
+                "the range {start}..{end} is empty"
+            )))
+        }
+    });
+    checked.collect()
 }
 
 #[cfg(test)]
@@ -81,7 +87,28 @@ mod tests {
             assert!((0..12).all(|number| set.contains(number) == has(&number)));
             let absent = (1..8).filter(|number| !has(number));
             assert!(set.gaps(1..8).into_iter().flatten().eq(absent), "{set:?}");
-            assert!(set.0.windows(2).all(|pair| pair[0].1 < pair[1].0));
+            let ranges = Vec::from_iter(set.ranges());
+            assert!(ranges.windows(2).all(|pair| pair[0].end < pair[1].start));
+            for (start, end) in [(4, 4), (8, 1), (5, 4)] {
+                assert!(set.gaps(start..end).is_empty(), "{set:?}");
+                assert_eq!(set.with(Some(start..end)), set);
+            }
+        }
+    }
+
+    #[test]
+    fn set_is_stored_as_pairs() {
+        let set = NumberSet::of([7, 1, 2]);
+        let stored = "[[1,3],[7,8]]";
+        assert_eq!(serde_json::to_string(&set).unwrap(), stored);
+        assert_eq!(serde_json::from_str::<NumberSet>(stored).unwrap(), set);
+    }
+
+    #[test]
+    fn damaged_set_is_an_error() {
+        for stored in ["[[1,3],[5,5]]", "[[9,2]]"] {
+            let error = serde_json::from_str::<NumberSet>(stored).unwrap_err();
+            assert!(error.to_string().contains("is empty"), "{error}");
         }
     }
 }

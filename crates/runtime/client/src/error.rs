@@ -4,6 +4,9 @@ use std::fmt;
 
 use ::http::StatusCode;
 use bootstrap::durations;
+use quick_xml::Reader;
+use quick_xml::escape::unescape;
+use quick_xml::events::Event;
 
 use crate::download::Download;
 use crate::request::{HttpError, not_a_store};
@@ -130,18 +133,42 @@ impl ErrorDocument<'_> {
             .map_or(ErrorCode::Status(status), ErrorCode::named)
     }
 
-    /// Returns the text of an element of the error, such as `Message` or `Region`.
+    /// Returns the text of an element of the error, such as `Message` or `Region`. The rest of the
+    /// document is not read, so it may be missing.
     pub fn field(&self, name: &str) -> Option<String> {
-        let (_, error) = std::str::from_utf8(self.0).ok()?.split_once("<Error")?;
-        let (_, rest) = error.split_once(&format!("<{name}>"))?;
-        let (text, _) = rest.split_once(&format!("</{name}>"))?;
-        match text.strip_prefix("<![CDATA[") {
-            Some(literal) => literal.strip_suffix("]]>").map(Into::into),
-            None => Some(
-                quick_xml::escape::unescape(text)
-                    .unwrap_or(text.into())
-                    .into(),
-            ),
+        let mut reader = Reader::from_reader(self.0);
+        // An error is worth showing even if the store has not escaped a name in it.
+        reader.config_mut().allow_dangling_amp = true;
+        let mut is_in_error = false;
+        loop {
+            match reader.read_event().ok()? {
+                Event::Start(start) if is_in_error && start.local_name().as_ref() == name => {
+                    return text_of_element(&mut reader);
+                }
+                Event::Start(start) => {
+                    is_in_error |= start.local_name().as_ref().starts_with("Error");
+                }
+                Event::Eof => return None,
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Reads the text up to the next end tag. An unknown entity stays as it is written.
+fn text_of_element(reader: &mut Reader<&[u8]>) -> Option<String> {
+    let mut text = String::new();
+    loop {
+        match reader.read_event().ok()? {
+            Event::Text(part) => text.push_str(&part),
+            Event::CData(part) => text.push_str(&part),
+            Event::GeneralRef(entity) => {
+                let written = format!("&{};", &*entity);
+                text.push_str(unescape(&written).as_deref().unwrap_or(&written));
+            }
+            Event::End(_) => return Some(text),
+            Event::Eof => return None,
+            _ => {}
         }
     }
 }
@@ -220,6 +247,16 @@ mod tests {
                 "<Error><Code>NoSuchKeyring</Code><Message><![CDATA[<]]></Message></Error>",
                 ErrorCode::Other("NoSuchKeyring".into()),
                 "NoSuchKeyring: <",
+            ),
+            (
+                "<Error><!-- <Code>BadDigest</Code> --><Code id='1'>NoSuchKey</Code><Message>a",
+                ErrorCode::NoSuchKey,
+                "NoSuchKey: ",
+            ),
+            (
+                " <Error><Key>a&b</Key><Code>NoSuchKey</Code><Message>a & b&nbsp;</Message>",
+                ErrorCode::NoSuchKey,
+                "NoSuchKey: a & b&nbsp;",
             ),
             (r#"{"error": "NoSuchKey"}"#, none(), "NoSuchKey"),
             ("<html><Code>1</Code></html>", none(), "object not found"),

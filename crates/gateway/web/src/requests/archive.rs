@@ -21,6 +21,7 @@ use bootstrap::respond::Service;
 use bootstrap::short_body;
 use futures_util::{StreamExt, stream};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
+use quick_xml::events::Event;
 use zip::write::{SimpleFileOptions, StreamWriter, ZipWriter};
 
 use super::{Refusal, Server, read_for};
@@ -230,15 +231,31 @@ impl Source {
                 format!("the folder cannot be listed: {status}"),
             ));
         };
-        // Splitting the text is enough, because URL-encoded keys contain no XML markup and no
-        // entities.
-        let text = String::from_utf8_lossy(&body);
-        let keys = text
-            .split("<Key>")
-            .skip(1)
-            .filter_map(|rest| rest.split('<').next());
-        let keys = keys.map(|key| percent_decode_str(&key.replace('+', " ")).collect());
-        Ok((keys.collect(), text.contains("<IsTruncated>true<")))
+        read_page(&body).map_err(|error| {
+            let why = format!("the list of the folder is malformed: {error}");
+            Refusal::new(ErrorCode::Unavailable, why)
+        })
+    }
+}
+
+/// Returns the keys in a response to `ListObjects`, and whether more follow. The keys are
+/// URL-encoded, so they contain no entities.
+fn read_page(document: &[u8]) -> quick_xml::Result<(Vec<Vec<u8>>, bool)> {
+    let mut reader = quick_xml::Reader::from_reader(document);
+    let mut keys = Vec::new();
+    let mut has_more = false;
+    loop {
+        match reader.read_event()? {
+            Event::Start(start) if start.local_name().as_ref() == "Key" => {
+                let key = reader.read_text(start.name())?.replace('+', " ");
+                keys.push(percent_decode_str(&key).collect());
+            }
+            Event::Start(start) if start.local_name().as_ref() == "IsTruncated" => {
+                has_more = &*reader.read_text(start.name())? == "true";
+            }
+            Event::Eof => return Ok((keys, has_more)),
+            _ => {}
+        }
     }
 }
 
@@ -369,20 +386,15 @@ fn outermost<'a>(names: &[&'a str]) -> Vec<&'a str> {
 /// Returns the ZIP options of a file. It is stored uncompressed, because most objects are
 /// compressed already.
 fn options(modified: Option<&str>) -> SimpleFileOptions {
-    let time = || {
-        let since = httpdate::parse_http_date(modified?)
-            .ok()?
-            .duration_since(std::time::UNIX_EPOCH)
-            .ok()?;
-        let stamp = domain::timestamp::stamp(since.as_millis() as u64);
-        let part = |at: usize| stamp.get(at..at + 2)?.parse().ok();
-        let year = stamp.get(..4)?.parse().ok()?;
-        zip::DateTime::from_date_and_time(year, part(4)?, part(6)?, part(9)?, part(11)?, part(13)?)
-            .ok()
-    };
     SimpleFileOptions::default()
         .compression_method(zip::CompressionMethod::Stored)
-        .last_modified_time(time().unwrap_or_default())
+        .last_modified_time(modified.and_then(zip_time).unwrap_or_default())
+}
+
+/// Converts an HTTP date. Returns `None` outside of the years 1980 to 2107, which ZIP can store.
+fn zip_time(date: &str) -> Option<zip::DateTime> {
+    let time = jiff::Timestamp::try_from(httpdate::parse_http_date(date).ok()?).ok()?;
+    jiff::tz::Offset::UTC.to_datetime(time).try_into().ok()
 }
 
 /// The operating system that downloads an archive.
@@ -445,6 +457,22 @@ pub(super) fn encode(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn page_gives_its_decoded_keys() {
+        let page = "<ListBucketResult><IsTruncated>true</IsTruncated><Contents><Key>a+b%2B</Key>\
+                    </Contents><Contents><Key>%FF</Key></Contents></ListBucketResult>";
+        let keys = vec![b"a b+".to_vec(), b"\xff".to_vec()];
+        assert_eq!(read_page(page.as_bytes()).unwrap(), (keys, true));
+        assert!(read_page(b"<Contents><Key>a").is_err());
+    }
+
+    #[test]
+    fn file_has_the_time_of_its_object() {
+        let expected = zip::DateTime::from_date_and_time(2024, 2, 29, 23, 59, 58).unwrap();
+        assert_eq!(zip_time("Thu, 29 Feb 2024 23:59:58 GMT"), Some(expected));
+        assert_eq!(zip_time("Thu, 01 Jan 1970 00:00:00 GMT"), None);
+    }
 
     #[test]
     fn no_folder_is_listed_twice() {

@@ -42,16 +42,6 @@ pub fn of_mount(server: &str, mount: &Mount) -> String {
     }
 }
 
-/// Returns a path as one word of a shell command.
-pub fn quote(path: &str) -> String {
-    if is_plain(path) {
-        path.into()
-    } else {
-        format!("'{}'", path.replace('\'', r"'\''"))
-    }
-}
-
 fn is_plain(word: &str) -> bool {
-    let is_safe = |byte: u8| byte.is_ascii_alphanumeric() || b"+,-./:_".contains(&byte);
-    word.bytes().all(is_safe)
+    bootstrap::shell::quote(word) == word
 }

@@ -5,6 +5,7 @@
 
 use std::fmt::{self, Display};
 
+use bootstrap::shell;
 use client::ErrorCode;
 use http::StatusCode;
 
@@ -105,25 +106,11 @@ pub(crate) fn for_failed_delete(retention: &str, now_ms: u64) -> String {
 /// Returns the command that deletes a version from kvfs, in backticks. Without an id, the command
 /// deletes the current object.
 pub(crate) fn delete_command(bucket: &str, key: &str, id: Option<&str>) -> String {
-    let object = quoted(&format!("{bucket}/{key}"));
+    let object = shell::quote(&format!("{bucket}/{key}"));
     match id {
         Some(id) => format!("`kvfs rm {object} --version {id}`"),
         None => format!("`kvfs rm {object}`"),
     }
-}
-
-/// Quotes a value as one word for a shell.
-fn quoted(value: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"+,-./:_".contains(&byte);
-    if value.bytes().all(is_plain) {
-        return value.to_string();
-    }
-    // In fish, a backslash has a meaning between single quotes too.
-    let escaped = value.chars().map(|character| match character {
-        '\'' | '\\' => format!("'\\{character}'"),
-        _ => character.to_string(),
-    });
-    format!("'{}'", escaped.collect::<String>())
 }
 
 #[cfg(test)]
@@ -209,7 +196,7 @@ mod tests {
         );
         assert_eq!(
             delete_command("b", "it's $x", None),
-            r"`kvfs rm 'b/it'\''s $x'`"
+            r#"`kvfs rm "b/it's "'$x'`"#
         );
     }
 }

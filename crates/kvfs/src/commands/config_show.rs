@@ -4,6 +4,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use cli::Session;
+use cli::output::padded;
 
 use crate::args;
 use crate::roles::config::{coord, dn, edge, up};
@@ -34,8 +35,9 @@ pub fn show(session: &mut Session<'_>, role: args::Role, config: Option<&Path>) 
         })
         .collect();
     session.show(&json, |out, _| {
-        resolved
-            .iter()
-            .try_for_each(|one| writeln!(out, "{:<26} {:<32} {}", one.name, one.value, one.origin))
+        resolved.iter().try_for_each(|one| {
+            let value = padded(&one.value, 32);
+            writeln!(out, "{:<26} {value} {}", one.name, one.origin)
+        })
     })
 }

@@ -1,9 +1,7 @@
 //! The file `client.toml`, which contains the address of the gateway and the keys for it. `kvfs up`
 //! writes it. Its mode is 0600, because it contains secrets.
 
-use std::fs::{self, OpenOptions};
-use std::io::{Error, ErrorKind, Result, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{Error, Result, Write};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -77,21 +75,14 @@ impl ClientFile {
     /// Writes the file atomically, with mode 0600.
     pub fn write(&self, path: &Path) -> Result<()> {
         let text = self.to_text()?;
-
-        let temporary = path.with_extension("toml.new");
-        fs::remove_file(&temporary).or_else(|error| match error.kind() {
-            ErrorKind::NotFound => Ok(()),
-            _ => Err(error),
-        })?;
-
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&temporary)?;
-        file.write_all(text.as_bytes())?;
-        crate::os::sync_all(&file)?;
-        fs::rename(&temporary, path).map_err(|error| with_path("writing", path, &error))
+        let write = || -> Result<()> {
+            let mut file = crate::temporary::beside(path)?;
+            file.write_all(text.as_bytes())?;
+            crate::os::sync_all(file.as_file())?;
+            file.persist(path)?;
+            Ok(())
+        };
+        write().map_err(|error| with_path("writing", path, &error))
     }
 }
 

@@ -49,10 +49,12 @@ pub mod seal;
 pub mod secrets;
 pub mod server;
 pub mod settings;
+pub mod shell;
 pub mod short_body;
 pub mod shutdown;
 pub mod sizes;
 pub mod system;
+pub mod temporary;
 pub mod text;
 pub mod tls;
 #[cfg(feature = "otlp")]

@@ -1,16 +1,17 @@
 //! Secrets: creates them, keeps them in files that only the owner can read, and never prints them.
 
 use std::fmt;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
 use domain::peer_auth::MIN_SECRET_BYTES;
 use platform::Entropy;
+use tempfile::NamedTempFile;
 
-use crate::{SystemEntropy, os};
+use crate::{os, temporary};
 
 /// Secret bytes. `Debug` and `Display` do not show them.
 #[derive(Clone, PartialEq, Eq)]
@@ -102,18 +103,20 @@ pub fn read_or_generate(path: &Path, entropy: &dyn Entropy) -> io::Result<Secret
     }
 
     let secret = Secret::generate(entropy);
-    let temporary = path.with_extension(format!("{:016x}.new", entropy.u64()));
-    let mut file = create_private(&temporary)?;
+    let mut file = temporary::beside(path)?;
     file.write_all(secret.expose())?;
-    os::sync_all(&file)?;
+    os::sync_all(file.as_file())?;
 
-    drop(file);
-    match rename_to_new(&temporary, path) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return read(path),
-        named => named?,
+    if let Err(refused) = file.persist_noclobber(path) {
+        if path.try_exists()? {
+            // Another process has created the secret meanwhile.
+            return read(path);
+        }
+        // Some Windows shares have neither an exclusive rename nor hard links, and the manual
+        // promises that a server starts on them.
+        refused.file.persist(path)?;
     }
-
-    os::sync_all(&fs::File::open(directory_of(path))?)?;
+    temporary::sync_name(path)?;
     Ok(secret)
 }
 
@@ -121,10 +124,7 @@ pub fn read_or_generate(path: &Path, entropy: &dyn Entropy) -> io::Result<Secret
 /// share. It creates an empty file for a moment, and returns `false` if it cannot.
 pub fn has_fixed_modes(directory: &Path) -> bool {
     let is_open = |found: fs::Metadata| found.permissions().mode() & 0o077 != 0;
-    let path = directory.join(format!(".{:016x}.mode", SystemEntropy.u64()));
-    let found = create_private(&path).and_then(|file| file.metadata());
-    // Ignore a failure: the file may not exist, and a leftover empty file does no harm.
-    fs::remove_file(&path).ok();
+    let found = NamedTempFile::new_in(directory).and_then(|file| file.as_file().metadata());
     found.is_ok_and(is_open)
 }
 
@@ -147,39 +147,13 @@ pub fn is_public(text: &[u8]) -> bool {
 fn is_mode_fixed(file: &Path) -> bool {
     // Resolve symbolic links first, because a link can lead to another file system.
     file.canonicalize()
-        .is_ok_and(|path| has_fixed_modes(directory_of(&path)))
-}
-
-fn create_private(path: &Path) -> io::Result<fs::File> {
-    OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)
-}
-
-/// Renames a file, but fails with `AlreadyExists` if another process has created `to`. The file
-/// `from` is removed in both cases.
-fn rename_to_new(from: &Path, to: &Path) -> io::Result<()> {
-    let mut named = fs::hard_link(from, to);
-    if named.is_err() {
-        // Fall back to a check and a rename, because Windows shares have no hard links.
-        if !to.try_exists()? {
-            return fs::rename(from, to);
-        }
-        named = Err(io::ErrorKind::AlreadyExists.into());
-    }
-    fs::remove_file(from).and(named)
-}
-
-fn directory_of(path: &Path) -> &Path {
-    let parent = path.parent().filter(|parent| *parent != Path::new(""));
-    parent.unwrap_or(Path::new("."))
+        .is_ok_and(|path| has_fixed_modes(temporary::directory_of(&path)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::SystemEntropy;
 
     #[test]
     fn secret_is_created_once_and_never_printed() -> io::Result<()> {
@@ -195,6 +169,21 @@ mod tests {
             1,
             "no temporary file may remain"
         );
+        Ok(())
+    }
+
+    #[test]
+    fn concurrent_writers_agree_on_one_secret() -> io::Result<()> {
+        let home = tempfile::tempdir()?;
+        let path = home.path().join("cluster-secret");
+        let generate = || read_or_generate(&path, &SystemEntropy).unwrap();
+        let secrets = std::thread::scope(|scope| {
+            let writers = [(); 8].map(|()| scope.spawn(generate));
+            writers.map(|writer| writer.join().unwrap())
+        });
+        let stored = read(&path)?;
+        assert!(secrets.iter().all(|secret| *secret == stored));
+        assert_eq!(fs::read_dir(home.path())?.count(), 1);
         Ok(())
     }
 

@@ -43,36 +43,35 @@ pub fn read(path: &Path) -> io::Result<String> {
         let message = format!("expected a text file of at most {} MiB", MAX_BYTES >> 20);
         return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     }
-    decode(bytes)
+    decode(&bytes)
 }
 
 /// Does the same as [`read`], for a regular file on any disk.
 pub fn read_from(disk: &dyn platform::Disk, path: &Path) -> io::Result<String> {
-    decode(platform::disk::read(disk, path)?)
+    decode(&platform::disk::read(disk, path)?)
 }
 
 /// Decodes UTF-8, or the UTF-16 with a byte order mark that Windows PowerShell writes.
-pub fn decode(bytes: Vec<u8>) -> io::Result<String> {
-    let invalid = |what: String| {
-        let message = format!("{what}; save the file as UTF-8");
-        io::Error::new(io::ErrorKind::InvalidData, message)
-    };
-    let unit: fn([u8; 2]) -> u16 = match bytes[..] {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => {
-            let text = String::from_utf8(bytes).map_err(|error| {
-                let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-                let line = before.split(|byte| *byte == b'\n').count();
-                invalid(format!("line {line} is not UTF-8"))
-            })?;
-            return Ok(text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text).into());
-        }
-    };
-    let (pairs, rest) = bytes[2..].as_chunks();
-    let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-    let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty());
-    text.ok_or_else(|| invalid("it is not valid UTF-16".into()))
+pub fn decode(bytes: &[u8]) -> io::Result<String> {
+    let (text, encoding, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    if has_errors {
+        let before = text
+            .chars()
+            .take_while(|character| *character != char::REPLACEMENT_CHARACTER);
+        let line = before.filter(|character| *character == '\n').count() + 1;
+        let message = format!(
+            "line {line} is not {}; save the file as UTF-8",
+            encoding.name()
+        );
+        return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+    }
+    Ok(text.into_owned())
+}
+
+/// Does the same as [`decode`], but replaces invalid bytes. This suits files whose values are ASCII
+/// and are checked afterwards, and whose comments can have any encoding.
+pub fn decode_lossy(bytes: &[u8]) -> String {
+    encoding_rs::UTF_8.decode(bytes).0.into_owned()
 }
 
 /// Describes an error in the TOML file `text` by its line number. The parser's own description
@@ -115,17 +114,27 @@ mod tests {
     #[test]
     fn each_encoding_gives_the_same_text() {
         let units = || "\u{feff}ü = 1".encode_utf16();
-        for bytes in [
+        let files: [Vec<u8>; 4] = [
             "ü = 1".into(),
             "\u{feff}ü = 1".into(),
             units().flat_map(u16::to_le_bytes).collect(),
             units().flat_map(u16::to_be_bytes).collect(),
-        ] {
-            assert_eq!(decode(bytes).unwrap(), "ü = 1");
+        ];
+        for bytes in files {
+            assert_eq!(decode(&bytes).unwrap(), "ü = 1");
         }
-        let error = decode(b"a\n\xfc".to_vec()).unwrap_err().to_string();
+        let error = decode(b"a\n\xfc").unwrap_err().to_string();
         assert_eq!(error, "line 2 is not UTF-8; save the file as UTF-8");
         assert_eq!(trimmed("\u{feff}secret\r\n"), "secret");
+    }
+
+    #[test]
+    fn damaged_utf_16_is_refused() {
+        // One file ends within a character, and the other has half of a surrogate pair.
+        for bytes in [&b"\xff\xfe\n\0a"[..], b"\xff\xfe\n\0\0\xd8a\0"] {
+            let error = decode(bytes).unwrap_err().to_string();
+            assert_eq!(error, "line 2 is not UTF-16LE; save the file as UTF-8");
+        }
     }
 
     #[test]

@@ -372,8 +372,7 @@ fn pem_text(path: &Path, expected: &'static str) -> Result<String, TlsError> {
         .map_err(|error| file(path, expected, &pem::Error::Io(error)))?;
     // Tolerate text that is not valid UTF-8, because the comments in a CA bundle can have any
     // encoding.
-    let text = crate::text::decode(bytes.clone());
-    Ok(text.unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into()))
+    Ok(crate::text::decode_lossy(&bytes))
 }
 
 /// Reads all certificates in a file. There must be at least one.

@@ -8,7 +8,6 @@ use api::chunk_store::NodeIdentity;
 use domain::capacity;
 use domain::member::DiskId;
 use health::Problem;
-use membership::disk_names;
 use membership::disks::drives::drive_of;
 use membership::disks::new_drive::{self, Place};
 use membership::disks::slots::{Slots, Start};
@@ -219,7 +218,7 @@ fn complete(
     if let Some(drive) = drive.filter(|_| is_empty || is_unreadable || facts.is_denied)
         && let Some(owner) = drive.required_owner.clone().or(of_files.flatten())
     {
-        let directory = disk_names::quote(&drive.existing.to_string_lossy());
+        let directory = bootstrap::shell::quote(&drive.existing.to_string_lossy());
         // A used disk has files of its former owner. A directory above it may have those of others.
         let is_used = !is_empty && drive.existing == path_of(&local_disks.identity, disk);
         let option = if is_used { " -R" } else { "" };

@@ -15,6 +15,10 @@ pub(crate) fn value_of(text: &str, name: &str) -> Option<String> {
 }
 
 /// Returns a value as systemd and a shell need it. The value must not contain a line break.
+///
+/// shlex does not fit here. It joins several quoted parts into one word, which the readers of such
+/// files do not all understand, and it quotes the commas of a list, which `docker run --env-file`
+/// would take literally.
 pub(crate) fn quoted(value: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"+,-./:=@_".contains(&byte);
     if value.bytes().all(is_plain) {

@@ -13,6 +13,7 @@ pub use bootstrap::sizes::human;
 use clap::ValueEnum;
 use serde::Serialize;
 
+pub use self::table::padded;
 pub(crate) use self::table::{Column, Table};
 
 /// Output format of a command.

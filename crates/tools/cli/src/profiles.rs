@@ -74,7 +74,7 @@ impl Profile {
                 .recursive(true)
                 .mode(0o700)
                 .create(directory)?;
-            let mut file = tempfile::NamedTempFile::new_in(directory)?;
+            let mut file = bootstrap::temporary::beside(&path)?;
             file.write_all(toml::to_string(self)?.as_bytes())?;
             bootstrap::os::sync_all(file.as_file())?;
             file.persist(&path)?;

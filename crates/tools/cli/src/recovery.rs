@@ -11,7 +11,9 @@ pub(crate) mod stopped;
 
 use std::io::{self, Write};
 
-use crate::output::terminal::{OneLine, quoted};
+use bootstrap::shell;
+
+use crate::output::terminal::OneLine;
 
 /// Says which revoked access a restore brings back. `disabled_keys` is `None` if the restore cannot
 /// read the metadata that it replaces.
@@ -46,7 +48,11 @@ pub(crate) fn show_disabled_keys(out: &mut dyn Write, ids: &[String]) -> io::Res
         )?;
     }
     for id in ids {
-        writeln!(out, "            kvfs keys enable {}", OneLine(quoted(id)))?;
+        writeln!(
+            out,
+            "            kvfs keys enable {}",
+            OneLine(shell::quote(id))
+        )?;
     }
     Ok(())
 }

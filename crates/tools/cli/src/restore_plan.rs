@@ -4,10 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use bootstrap::shell;
 use s3_wire::changes::RevertError;
 use s3_wire::plans::restore::{Action, Candidate, Decision, Planned, Token};
-
-use crate::output::terminal::quoted;
 
 /// The keys that a scan has found.
 #[derive(Default)]
@@ -74,7 +73,7 @@ impl BucketRestorePlan {
         for (FoundKey { key, .. }, planned) in keys.iter().zip(results) {
             let Some(mut planned) = planned else { continue };
             if let (Some(error), Some(id)) = (&mut planned.error, &planned.hidden_by) {
-                let path = quoted(&format!("{bucket}/{key}"));
+                let path = shell::quote(&format!("{bucket}/{key}"));
                 error.message += &format!(
                     ". To bring it back, remove its delete marker with `kvfs rm {path} --version \
                      {id}`"

@@ -91,7 +91,7 @@ pub(crate) fn refuse_public(secret: &[u8], path: &Path) -> Result<()> {
 
 /// Reads a file with master keys.
 pub fn read_master_keys(path: &Path) -> Result<MasterKeys> {
-    let parsed = MasterKeys::parse(&read_key_file(path)?).map_err(|why| anyhow!(why));
+    let parsed = MasterKeys::parse(&read_raw_key_or_text(path)?).map_err(|why| anyhow!(why));
     let keys = parsed.with_context(|| format!("reading the keys in {}", path.display()))?;
     anyhow::ensure!(
         !keys.all().next().is_some_and(is_ciphertext),
@@ -113,7 +113,7 @@ pub(crate) fn read_access_key(path: &Path) -> Result<key_file::Key> {
     } else {
         path.to_string_lossy()
     };
-    let content = text::decode(bytes).with_context(|| name.to_string())?;
+    let content = text::decode(&bytes).with_context(|| name.to_string())?;
     let found = parse_access_key(&content, &[key_file::AWS, key_file::KVFS]);
     let key = found.with_context(|| name.to_string())?.with_context(|| {
         format!(
@@ -163,7 +163,7 @@ pub(crate) fn read_key_file_or_stdin(path: &Path) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Reads a small file. Text is returned as UTF-8, and a raw key of 32 bytes as it is.
+/// Returns the bytes of a small file.
 pub(crate) fn read_key_file(path: &Path) -> Result<Vec<u8>> {
     // A recovery and the renewal of a token call this on an async worker thread, so the read must
     // be marked as blocking.
@@ -174,12 +174,20 @@ pub(crate) fn read_key_file(path: &Path) -> Result<Vec<u8>> {
         "{} has more than 64 KiB, so it is not a file with keys",
         path.display()
     );
+    Ok(bytes)
+}
+
+/// Reads a file with a key for encryption. Text is returned as UTF-8, and a raw key of 32 bytes as
+/// it is.
+pub(crate) fn read_raw_key_or_text(path: &Path) -> Result<Vec<u8>> {
+    let bytes = read_key_file(path)?;
     // Do not decode a raw key as text, because it can happen to begin with a byte order mark.
     if bytes.len() == 32 {
         return Ok(bytes);
     }
-    // Return bytes that are not text unchanged. The caller's error then says what it expects.
-    Ok(text::decode(bytes.clone()).map_or(bytes, String::into_bytes))
+    let content = text::decode(&bytes);
+    let about = || format!("{} is neither text nor 32 raw bytes", path.display());
+    Ok(content.with_context(about)?.into_bytes())
 }
 
 /// Returns whether a line is a ciphertext from Vault.
@@ -212,6 +220,17 @@ mod tests {
             let keys = read_master_keys(file.path()).unwrap();
             assert_eq!(keys.all().collect::<Vec<_>>(), [expected]);
         }
+    }
+
+    #[test]
+    fn raw_key_of_another_length_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), [0xfc; 33]).unwrap();
+        let error = read_raw_key_or_text(file.path()).unwrap_err().to_string();
+        assert!(
+            error.ends_with("is neither text nor 32 raw bytes"),
+            "{error}"
+        );
     }
 
     #[test]

@@ -51,7 +51,7 @@ pub fn new_disk(server: &str, mount: &Mount) -> String {
 
 /// Returns the instruction to unmount a disk while its server runs, if that is possible.
 pub fn unmount(server: &str, mount: &Mount) -> Option<String> {
-    let point = disk_names::quote(mount_point(mount).filter(|_| is_live(mount))?);
+    let point = bootstrap::shell::quote(mount_point(mount).filter(|_| is_live(mount))?);
     // A plain `umount` fails while the server has a file open, or a call hangs.
     let is_idle = mount.is_released && mount.condition != DiskCondition::Hanging;
     let option = if is_idle { "" } else { " -l" };

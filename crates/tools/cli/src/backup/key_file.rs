@@ -19,7 +19,7 @@ pub(super) fn read(path: &Path) -> Result<(BackupKey, String)> {
             path.display()
         ))
     };
-    Ok(parse(&String::from_utf8_lossy(&bytes)).map_err(usage_error)?)
+    Ok(parse(&bootstrap::text::decode_lossy(&bytes)).map_err(usage_error)?)
 }
 
 /// Parses a key file. The errors never quote the text, because it contains secrets.

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use admin_api::AdminError;
 use anyhow::{Context, Result, ensure};
+use bootstrap::shell;
 use bootstrap::{BackupKey, Secret};
 use domain::plural::counted_as;
 use membership::secret::forms;
@@ -17,7 +18,7 @@ use crate::confirmation::amount;
 use crate::errors::{BackupFault, WrongUsage};
 use crate::output::human;
 use crate::output::progress::Progress;
-use crate::output::terminal::{OneLine, quoted};
+use crate::output::terminal::OneLine;
 use crate::recovery::restore::MetaRestore;
 use crate::recovery::{node_backups, offline, show_revocations};
 use crate::session::Session;
@@ -131,6 +132,6 @@ fn show_next_steps(out: &mut dyn Write, target: &str, point: &Point) -> io::Resu
         out,
         "          run `kvfs backup fill {}`, and then `kvfs cluster resume`. If the coordinator \
          has its own process, give both commands its address with --coord",
-        OneLine(quoted(target))
+        OneLine(shell::quote(target))
     )
 }

@@ -13,6 +13,7 @@ use admin_api::removal::DrainPlan;
 use admin_api::status::warning::{Warning, WarningCode};
 use admin_api::status::{ClusterStatus, NodeInfo};
 use anyhow::{Context, Result, bail};
+use bootstrap::shell;
 use clap::{Args, Subcommand};
 use client::HttpAdmin;
 use domain::registry::{NodeLabels, NodeState};
@@ -21,7 +22,7 @@ use serde_json::json;
 use crate::cluster::status::{node_table, or_dash};
 use crate::cluster::weight::WeightChange;
 use crate::output::progress::Progress;
-use crate::output::terminal::{OneLine, quoted};
+use crate::output::terminal::OneLine;
 use crate::output::{human, span};
 use crate::session::Session;
 
@@ -333,7 +334,7 @@ pub(super) async fn node_drain(
 
     let group = if disk.is_some() { "disk" } else { "node" };
     let name = disk.as_deref().unwrap_or(addr);
-    let argument = OneLine(quoted(name));
+    let argument = OneLine(shell::quote(name));
     let name = OneLine(name);
     session.show(&node, |out, node| match (node.state, node.copies) {
         (NodeState::In, _) => writeln!(out, "{name} is used again"),

@@ -23,6 +23,7 @@ use domain::placement::topology::{PlacementRequest, Site, place};
 use serde::Serialize;
 
 use self::layout::Node;
+use crate::output::padded;
 use crate::session::Session;
 
 /// Simulate the placement of chunks, and count how many would move if nodes were added, removed or
@@ -396,7 +397,8 @@ fn lines(text: &mut String, outcome: &Outcome, loads: &[Load], most_in_a_domain:
     for load in loads {
         let share = load.copies as f64 / all * 100.0;
         let bar = "#".repeat((load.copies * 30 / most) as usize);
-        let _ = write!(text, "  {:<8} {:>9} {share:>6.2} %", load.node, load.copies);
+        let node = padded(&load.node, 8);
+        let _ = write!(text, "  {node} {:>9} {share:>6.2} %", load.copies);
         if uneven {
             let _ = write!(
                 text,
@@ -405,7 +407,7 @@ fn lines(text: &mut String, outcome: &Outcome, loads: &[Load], most_in_a_domain:
             );
         }
         if !load.domain.is_empty() {
-            let _ = write!(text, "  {:<8}", load.domain);
+            let _ = write!(text, "  {}", padded(&load.domain, 8));
         }
         let _ = writeln!(text, "  {bar}");
     }

@@ -10,6 +10,7 @@ use admin_api::endpoints::responses::Server;
 use admin_api::endpoints::{LOCAL_STATUS, SERVER_SETTINGS};
 use anyhow::{Context, Result, bail};
 use bootstrap::seal::SealError;
+use bootstrap::shell;
 use bootstrap::text::variable;
 use bootstrap::{Secret, text};
 use clap::Args;
@@ -22,7 +23,7 @@ use serde_json::json;
 use self::settings_file::{NewServer, SettingsFile};
 use super::{list, of_other_role};
 use crate::errors::WrongUsage;
-use crate::output::terminal::{OneLine, quoted};
+use crate::output::terminal::OneLine;
 use crate::package;
 use crate::session::Session;
 
@@ -101,7 +102,7 @@ async fn print_command(session: &mut Session<'_>) -> Result<()> {
     let join = list(&session.admin()?).await?.join;
     let secret = secret(session)?.expose_text();
     session.show(&json!({ "secret": secret, "join": join }), |out, _| {
-        let secret = quoted(&secret);
+        let secret = shell::quote(&secret);
         writeln!(
             out,
             "KVFS_CLUSTER_SECRET={secret} kvfs server --join {join} DISK..."

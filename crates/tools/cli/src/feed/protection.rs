@@ -2,6 +2,7 @@
 //! keep them as S3 versions, or in its *history*, a log of changes with the earlier objects.
 
 use anyhow::Result;
+use bootstrap::shell;
 use domain::timestamp::rfc3339;
 use jiff::Timestamp;
 use s3_wire::changes::ChangesPage;
@@ -9,7 +10,6 @@ use transfer::files::Objects;
 
 use super::{Keys, is_delete};
 use crate::moment::{Moment, unix_ms};
-use crate::output::terminal::quoted;
 use crate::remotes::own_store;
 use crate::session::{ClientOptions, Session};
 
@@ -71,7 +71,7 @@ impl Protection {
             None if self.keeps_versions => self.first_marker(session, first_keys).await?,
             None => None,
         };
-        let path = quoted(&self.path());
+        let path = shell::quote(&self.path());
         let store = store_flags(session.store);
         Ok(time.map(|time| format!("kvfs undo -r {path} --since {time} --no-clobber{store}")))
     }
@@ -151,7 +151,7 @@ fn store_flags(options: &ClientOptions) -> String {
         ("client", &client),
     ] {
         if let Some(value) = value {
-            flags += &format!(" --{name} {}", quoted(value));
+            flags += &format!(" --{name} {}", shell::quote(value));
         }
     }
     flags

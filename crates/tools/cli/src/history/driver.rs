@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use bootstrap::shell;
 use client::{NativeError, S3};
 use platform::retry::{Backoff, retry};
 use s3_wire::plans::PlanRequest;
@@ -11,7 +12,7 @@ use transfer::UNNAMED;
 
 use crate::output::Output;
 use crate::output::progress::Progress;
-use crate::output::terminal::{OneLine, quoted};
+use crate::output::terminal::OneLine;
 use crate::restore_plan::{BucketRestorePlan, Candidates, FoundKey, PlannedKey};
 use crate::session::Session;
 
@@ -127,7 +128,7 @@ impl Restore {
                 eprintln!(
                     "warning: an object that was created after that time stays deleted; run `kvfs \
                      undo {}`",
-                    OneLine(quoted(&format!("{}/{key}", self.bucket)))
+                    OneLine(shell::quote(&format!("{}/{key}", self.bucket)))
                 );
             }
             if !page.more {

@@ -7,6 +7,7 @@
 mod report;
 
 use anyhow::{Context, Result, ensure};
+use bootstrap::shell;
 use clap::Args;
 use client::S3;
 use domain::feed::Cursor;
@@ -21,7 +22,7 @@ use crate::feed::protection::Protection;
 use crate::feed::{Keys, is_delete};
 use crate::moment::{Moment, unix_ms};
 use crate::output::Output;
-use crate::output::terminal::{OneLine, quoted};
+use crate::output::terminal::OneLine;
 use crate::restore_plan::BucketRestorePlan;
 use crate::session::Session;
 
@@ -238,7 +239,7 @@ impl BucketRestore {
             eprintln!(
                 "note: the history does not go back to that time. To take back the last deletion \
                  without naming a time, run `kvfs undo -r {}`",
-                OneLine(quoted(&format!(
+                OneLine(shell::quote(&format!(
                     "{}/{}",
                     self.keys.bucket, self.keys.prefix
                 )))

@@ -6,6 +6,7 @@ mod folder;
 
 use admin_api::AdminError;
 use anyhow::{Result, bail};
+use bootstrap::shell;
 use clap::Args;
 use client::NativeError;
 use s3_wire::plans::restore::{Action, Goal, HistoryGoal, Reach, Scope, Start, Wanted};
@@ -16,7 +17,7 @@ use crate::errors::NotFound;
 use crate::feed::protection::Protection;
 use crate::objects::target::RemotePath;
 use crate::output::human;
-use crate::output::terminal::{OneLine, quoted};
+use crate::output::terminal::OneLine;
 use crate::session::Session;
 
 /// Bring back an object that was deleted or replaced.
@@ -72,7 +73,7 @@ impl Undo {
         let target = RemotePath::object(&self.object)?;
         let name = OneLine(&target);
         let Some(previous) = self.run_on_object(session, &target).await? else {
-            let word = OneLine(quoted(&target.to_string()));
+            let word = OneLine(shell::quote(&target.to_string()));
             bail!(NotFound(format!(
                 "found no delete or replacement of {name} in a history or in versions. If it is a \
                  folder, run `kvfs undo -r {word}`. `kvfs bucket history {}` shows what is kept",

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use bootstrap::SystemClock;
+use bootstrap::shell;
 use clap::{Args, ValueEnum};
 use client::iam::Node;
 use domain::sigv4::AccessKey;
@@ -13,7 +14,6 @@ use serde_json::json;
 
 use super::iam::Iam;
 use crate::moment::end_ms;
-use crate::output::terminal::quoted;
 use crate::output::{Output, span};
 use crate::session::Session;
 
@@ -142,7 +142,7 @@ impl Format {
         session.show(&shown, |out, _| match self {
             Self::Env => {
                 for (name, value) in variables {
-                    writeln!(out, "export {name}={}", quoted(value))?;
+                    writeln!(out, "export {name}={}", shell::quote(value))?;
                 }
                 // The session token in the environment belongs to another key, and the store would
                 // refuse it.

@@ -113,7 +113,7 @@ impl Vault {
 
     /// Returns the lines of the file.
     pub fn ciphertexts(&self) -> Result<Vec<String>> {
-        let text = String::from_utf8_lossy(&read_key_file(&self.file)?).into_owned();
+        let text = text::decode_lossy(&read_key_file(&self.file)?);
         let lines = text.split(['\n', '\r']).map(text::trimmed);
         let lines: Vec<String> = lines
             .filter(|line| !line.is_empty() && !line.starts_with('#'))
@@ -252,7 +252,7 @@ fn check_redirect(origin: &Endpoint, location: &str) -> Result<()> {
 }
 
 fn token(path: &Path) -> Result<HeaderValue> {
-    let text = String::from_utf8_lossy(&read_key_file(path)?).into_owned();
+    let text = text::decode_lossy(&read_key_file(path)?);
     let token = HeaderValue::from_str(text::trimmed(&text))
         .ok()
         .filter(|token| !token.is_empty());

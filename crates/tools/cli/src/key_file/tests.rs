@@ -41,6 +41,9 @@ fn variables_are_read_only_if_all_readers_agree() {
     let cases = [
         (r"'it'\''s $x #1'", Ok("it's $x #1")),
         (r#""a\$b\\ #""#,    Ok(r"a$b\ #")),
+        (r#""it's "'$x'"#,   Ok("it's $x")),
+        (r"'a'\\'b'",        Ok(r"a\b")),
+        (r#""it's "$x"#,     Err(Expansion)),
         ("pä:ss#1=",         Ok("pä:ss#1=")),
         ("abc  # rotated",   Err(Comment)),
         ("abc\t#rotated",    Err(Comment)),
@@ -163,15 +166,17 @@ fn any_file_gives_a_whole_key_or_names_its_lines() {
     });
 }
 
-/// Any secret is read back from the quotes in which kvfs prints it for a shell.
+/// Any secret is read back from the quotes in which kvfs prints it, and from single quotes.
 #[test]
 fn quoted_secrets_are_read_back() {
     fuzz_target!(|input: &[u8]| {
         let mut secret = String::from_utf8_lossy(&spell(input, &WORDS)).into_owned();
         secret.retain(|found| !found.is_control());
         secret.push('x');
-        let quoted = secret.replace('\'', r"'\''");
-        let text = format!("AWS_ACCESS_KEY_ID=ID\nAWS_SECRET_ACCESS_KEY='{quoted}'\n");
-        assert_eq!(pair(&text), Ok(Some(format!("ID:{secret}"))));
+        let by_hand = format!("'{}'", secret.replace('\'', r"'\''"));
+        for quoted in [bootstrap::shell::quote(&secret), by_hand] {
+            let text = format!("AWS_ACCESS_KEY_ID=ID\nAWS_SECRET_ACCESS_KEY={quoted}\n");
+            assert_eq!(pair(&text), Ok(Some(format!("ID:{secret}"))));
+        }
     });
 }

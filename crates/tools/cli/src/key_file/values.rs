@@ -8,12 +8,17 @@ pub(super) type Value = Result<String, Flaw>;
 
 const QUOTES: [char; 2] = ['\'', '"'];
 
-/// Reads the text after `NAME=`, if shells, systemd and the readers of `.env` files agree on it.
+/// Reads the text after `NAME=`, if shells, systemd and the readers of `.env` files agree on it, or
+/// if it has exactly the quotes that kvfs prints.
 pub(super) fn shell_word(raw: &str) -> Value {
     let text = raw.trim();
     let between = |quote: char| text.strip_prefix(quote)?.strip_suffix(quote);
     let is_clear = if let Some(inner) = between('\'') {
-        !inner.replace(r"'\''", "").contains('\'')
+        // Release 0.9.0 printed a quote and a backslash in this way.
+        !inner
+            .replace(r"'\''", "")
+            .replace(r"'\\'", "")
+            .contains('\'')
     } else if let Some(inner) = between('"') {
         let escapes = [r"\\", r"\$", r#"\""#, r"\`"].iter();
         let rest = escapes.fold(inner.to_string(), |rest, escape| rest.replace(escape, ""));
@@ -26,6 +31,7 @@ pub(super) fn shell_word(raw: &str) -> Value {
 
     match shlex::split(text) {
         Some(words) if is_clear && words.len() <= 1 => Ok(words.concat()),
+        Some(words) if bootstrap::shell::quote(&words.concat()) == text => Ok(words.concat()),
         _ if has_comment(raw) => Err(Flaw::Comment),
         _ if text.contains(['$', '`']) => Err(Flaw::Expansion),
         _ => Err(Flaw::Unclear),

@@ -1,6 +1,7 @@
 //! `kvfs ls`.
 
 use anyhow::{Result, ensure};
+use bootstrap::shell;
 use clap::Args;
 use client::Native;
 use client::native::ListedBucket;
@@ -15,7 +16,7 @@ use super::search::Search;
 use crate::errors::{WrongUsage, is_missing_bucket};
 use crate::objects::target::RemotePath;
 use crate::output::Output;
-use crate::output::terminal::{OneLine, quoted};
+use crate::output::terminal::OneLine;
 use crate::session::Session;
 
 /// List buckets, or a bucket's objects.
@@ -88,7 +89,7 @@ impl Ls {
                 "note: nothing was found, because `*` in a prefix is an ordinary character. To \
                  search by this pattern, run `kvfs ls {} --name {}`",
                 target.bucket,
-                OneLine(quoted(&target.key_text()))
+                OneLine(shell::quote(&target.key_text()))
             );
         }
         if results.has_no_match()

@@ -87,6 +87,12 @@ impl<'a> Table<'a> {
     }
 }
 
+/// Escapes a user's text, and fills it with spaces to at least `width` cells. The padding of
+/// `format!` counts characters, and so is only right for ASCII.
+pub fn padded(text: &str, width: usize) -> String {
+    pad_str(&OneLine(text).to_string(), width, Alignment::Left, None).into_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use super::Column::{Left, Right};
@@ -102,6 +108,7 @@ mod tests {
         table.write(&mut out).unwrap();
         let expected = "NAME    OWNER\n사진첩    ann\ndocs     王伟\n";
         assert_eq!(String::from_utf8(out).unwrap(), expected);
+        assert_eq!(padded("사진첩", 8), "사진첩  ");
     }
 
     #[test]

@@ -67,22 +67,6 @@ impl Display for Escaped<'_> {
     }
 }
 
-/// Quotes a value as one word for a shell, so that the shell cannot execute it. The value may come
-/// from the file in which a local store saves its address and credentials. Anybody who can write to
-/// the current directory can have created that file.
-pub(crate) fn quoted(value: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"+,-./:_".contains(&byte);
-    if value.bytes().all(is_plain) {
-        return value.to_string();
-    }
-    // In fish, a backslash has a meaning between single quotes too.
-    let escaped = value.chars().map(|character| match character {
-        '\'' | '\\' => format!("'\\{character}'"),
-        _ => character.to_string(),
-    });
-    format!("'{}'", escaped.collect::<String>())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

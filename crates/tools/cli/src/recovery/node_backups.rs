@@ -34,9 +34,9 @@ fn secret_or_from_file(known: Option<Secret>, variable: &'static str) -> Result<
     let (None, Some(path)) = (&known, bootstrap::text::variable(variable)) else {
         return Ok(known);
     };
-    let text = read_key_file(Path::new(&path)).and_then(|bytes| Ok(String::from_utf8(bytes)?));
-    let secret = Secret::new(bootstrap::text::trimmed(&text.context(variable)?));
-    secret.map(Some).context(variable)
+    let bytes = read_key_file(Path::new(&path)).context(variable)?;
+    let text = bootstrap::text::decode(&bytes).context(variable)?;
+    Secret::new(&text).map(Some).context(variable)
 }
 
 /// Returns the backup encryption keys that are derived from [`secrets`].

@@ -1,15 +1,15 @@
 //! Commands that read and write metadata backups, or work on the directory of a stopped
 //! coordinator.
 
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io::{self, Read};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use admin_api::AdminError;
 use anyhow::{Context, Result};
-use bootstrap::{RealDisk, SystemClock, SystemEntropy, os};
+use bootstrap::{RealDisk, SystemClock, SystemEntropy, os, temporary};
 use consensus::snapshot::{Block, Reader, SnapshotError, StateHash, Summary};
 use domain::id::hex;
 use domain::member::server_of;
@@ -76,54 +76,32 @@ async fn save(
     mut next: impl AsyncFnMut() -> Result<Option<bytes::Bytes>>,
     truncation_message: &'static str,
 ) -> Result<(Summary, [u8; 32])> {
-    let temporary = PathBuf::from(format!("{}.tmp", file.display()));
-    let writing = || format!("writing {}", temporary.display());
-    let receive = async {
-        let mut options = File::options();
-        let opened = options
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&temporary);
-        let mut out = opened
-            .and_then(|file| Writer::new(file, keys))
-            .with_context(writing)?;
-        let (mut reader, mut hash, progress) =
-            (Reader::new(), StateHash::new(), Progress::of_one(None));
-        while let Some(buffer) = next().await? {
-            reader.push(&buffer, &mut |block| hash_block(&mut hash, &block))?;
-            out.push(&buffer).with_context(writing)?;
-            progress.moved(buffer.len() as u64);
-        }
+    let writing = || format!("writing {}", file.display());
+    let created = temporary::beside(file).and_then(|created| Writer::new(created, keys));
+    let mut out = created.with_context(writing)?;
+    let mut reader = Reader::new();
+    let mut hash = StateHash::new();
+    let progress = Progress::of_one(None);
+    while let Some(buffer) = next().await? {
+        reader.push(&buffer, &mut |block| hash_block(&mut hash, &block))?;
+        out.push(&buffer).with_context(writing)?;
+        progress.moved(buffer.len() as u64);
+    }
 
-        progress.end();
-        let summary = reader.finish().context(truncation_message)?;
-        out.finish()
-            .and_then(|file| os::sync_all(&file))
-            .with_context(writing)?;
-        anyhow::Ok((summary, hash.finish()))
-    };
-    // If the file cannot be removed either, report the first error, which is more useful.
-    let received = receive
-        .await
-        .inspect_err(|_| _ = std::fs::remove_file(&temporary))?;
-    let renamed = std::fs::rename(&temporary, file).and_then(|()| sync_parent(file));
-    renamed.with_context(|| format!("putting {} in place", file.display()))?;
-    Ok(received)
+    progress.end();
+    let summary = reader.finish().context(truncation_message)?;
+    let written = out.finish().with_context(writing)?;
+    os::sync_all(written.as_file()).with_context(writing)?;
+    let renamed = written.persist(file).map_err(io::Error::from);
+    renamed
+        .and_then(|_| temporary::sync_name(file))
+        .with_context(|| format!("putting {} in place", file.display()))?;
+    Ok((summary, hash.finish()))
 }
 
 fn hash_block(hash: &mut StateHash, block: &Block<'_>) -> io::Result<()> {
     hash.block(block);
     Ok(())
-}
-
-fn sync_parent(file: &Path) -> io::Result<()> {
-    let parent = file
-        .parent()
-        .filter(|parent| !parent.as_os_str().is_empty())
-        .unwrap_or(Path::new("."));
-    os::sync_all(&File::open(parent)?)
 }
 
 /// Verifies a backup. The error names the first damage.
@@ -143,16 +121,15 @@ pub fn hash(session: &mut Session<'_>, file: &Path) -> Result<()> {
 
 /// Applies a metadata change log to tables in a temporary directory.
 pub fn replay(session: &mut Session<'_>, file: &Path, from: Option<&Path>) -> Result<()> {
-    let scratch = std::env::temp_dir().join(format!("kvfs-replay-{}", std::process::id()));
-    std::fs::DirBuilder::new()
-        .mode(0o700)
-        .create(&scratch)
-        .with_context(|| format!("making {}", scratch.display()))?;
+    let scratch = tempfile::Builder::new()
+        .prefix("kvfs-replay-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir()
+        .context("failed to create a temporary directory; set TMPDIR to a writable directory")?;
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    let replayed = consensus::replay(file, from, &scratch, &disk);
-    let removed = std::fs::remove_dir_all(&scratch);
+    let replayed = consensus::replay(file, from, scratch.path(), &disk);
     let replayed = replayed.with_context(|| format!("replaying {}", file.display()))?;
-    removed.with_context(|| format!("removing {}", scratch.display()))?;
+    scratch.close().context("removing the temporary tables")?;
     let (index, entries, hash) = (replayed.index, replayed.entries, hex(&replayed.hash));
     let value = json!({ "index": index, "entries": entries, "hash": hash });
     session.show(&value, |out, _| {

@@ -12,7 +12,7 @@ use domain::config::{Config, ConfigRow, Value};
 use domain::encryption::{ClientKey, Encryption, Envelope, Parent};
 use objects::encryption::{KeyError, Keyring, MasterKeys};
 
-use crate::secrets::read_key_file;
+use crate::secrets::read_raw_key_or_text;
 use crate::session::Session;
 
 /// The KMS keys in a backup, and the SSE-C keys that the user has supplied.
@@ -128,12 +128,9 @@ impl RecoveryKeys {
 }
 
 fn read_client_key(path: &Path) -> Result<ClientKey> {
-    let bytes = read_key_file(path)?;
+    let bytes = read_raw_key_or_text(path)?;
     let decoded = || {
-        let text = std::str::from_utf8(&bytes)
-            .ok()?
-            .trim_start_matches('\u{feff}')
-            .trim();
+        let text = bootstrap::text::trimmed(std::str::from_utf8(&bytes).ok()?);
         let decoded = BASE64_STANDARD
             .decode(text)
             .ok()

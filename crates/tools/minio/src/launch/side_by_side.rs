@@ -53,7 +53,7 @@ Do not change the image of these servers. Move the data side by side instead:
 3. On this server, copy the objects, users and policies while MinIO is in use. Repeat the import
    until a run is short enough for a pause. Exit code 10 is normal while clients write.
      export KVFS_CLIENT={first_drive}/.kvfs/client.toml
-     export AWS_ACCESS_KEY_ID='{user}' AWS_SECRET_ACCESS_KEY=\"$MINIO_ROOT_PASSWORD\"
+     export AWS_ACCESS_KEY_ID={user} AWS_SECRET_ACCESS_KEY=\"$MINIO_ROOT_PASSWORD\"
      {import} --keep-times s3://
 4. Stop the applications that write, copy the last changes, and compare the stores.
      {import} --keep-times --delete --overwrite s3://
@@ -67,7 +67,7 @@ Do not change the image of these servers. Move the data side by side instead:
         new_list = new_list.join(" "),
         cluster_port = cluster.port_for(new_port),
         first_drive = new_drives[0],
-        user = user.unwrap_or("ROOT_USER".into()).replace('\'', r"'\''"),
+        user = bootstrap::shell::quote(user.as_deref().unwrap_or("ROOT_USER")),
     );
     text += &about_parity(parity);
     if list.needs_tls() {

@@ -220,8 +220,9 @@ async fn user(admin: &Admin, verb: &str, words: &[&str]) -> Result<String> {
         ("list" | "ls", &[]) => {
             let reply = admin.send(Method::GET, "list-users", &[], b"").await?;
             return Ok(lines(&admin.decrypt(&reply).await?, |name, user| {
+                let name = console::pad_str(name, 21, console::Alignment::Left, None);
                 format!(
-                    "{:10} {name:21} {}",
+                    "{:10} {name} {}",
                     plain(&user["status"]),
                     plain(&user["policyName"])
                 )

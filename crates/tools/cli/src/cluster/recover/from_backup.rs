@@ -9,6 +9,7 @@ use std::time::Duration;
 use admin_api::AdminError;
 use admin_api::recovery::restore::RestoreOptions;
 use anyhow::{Context as _, Result, bail};
+use bootstrap::shell;
 use bootstrap::text::variable;
 use bootstrap::{RealDisk, Secret, SystemClock};
 use clap::Args;
@@ -23,7 +24,6 @@ use crate::backup::place::{self, add_scratch_dir_in, format_time, open_target};
 use crate::errors::WrongUsage;
 use crate::moment::Moment;
 use crate::output::progress::Progress;
-use crate::output::terminal::quoted;
 use crate::recovery::offline;
 use crate::remotes::OtherStore;
 use crate::session::Session;
@@ -154,11 +154,11 @@ impl FromBackup {
         }
         let mut command = format!(
             "kvfs cluster recover --from {} --at {}",
-            quoted(backup),
+            shell::quote(backup),
             at()
         );
         if let Some(file) = &self.env_file {
-            command += &format!(" --env-file {}", quoted(&file.to_string_lossy()));
+            command += &format!(" --env-file {}", shell::quote(&file.to_string_lossy()));
         }
         (report, Some(command + " --rollback"))
     }

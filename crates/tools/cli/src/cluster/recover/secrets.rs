@@ -76,7 +76,7 @@ impl Secrets {
 
 fn read(path: &Path) -> Result<String> {
     let bytes = read_key_file_or_stdin(path)?;
-    text::decode(bytes).with_context(|| format!("reading {}", path.display()))
+    text::decode(&bytes).with_context(|| format!("reading {}", path.display()))
 }
 
 /// Parses a file of variables. The errors never quote the text, because it contains secrets.

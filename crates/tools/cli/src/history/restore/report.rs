@@ -3,6 +3,7 @@
 
 use std::io::{self, Write};
 
+use bootstrap::shell;
 use s3_wire::plans::restore::Action;
 use serde::Serialize;
 
@@ -146,10 +147,10 @@ impl<'a> Report<'a> {
                 .map(|time| format!("--to {time} --from-versions")),
         };
         if let Some(point) = point.filter(|_| restored + self.deleted > 0) {
-            let path = format!("{}/{}", keys.bucket, keys.prefix).replace('\'', "'\\''");
+            let path = shell::quote(&format!("{}/{}", keys.bucket, keys.prefix));
             writeln!(
                 out,
-                "undo      kvfs restore '{}' {point} --delete-new",
+                "undo      kvfs restore {} {point} --delete-new",
                 OneLine(path)
             )?;
             if self.undo_to.is_some() {

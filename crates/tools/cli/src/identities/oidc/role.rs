@@ -1,6 +1,7 @@
 //! The role that `kvfs oidc add` creates for a group or a subject.
 
 use anyhow::{Context, Result, ensure};
+use bootstrap::shell;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
@@ -230,9 +231,9 @@ fn replacement(name: &str, known: &Value, text: &str) -> String {
     };
     format!(
         "# The role {name} {}\naws iam update-assume-role-policy --role-name={name} \
-         --policy-document '{}'",
+         --policy-document {}",
         OneLine(trusted),
-        text.replace('\'', "'\\''")
+        shell::quote(text)
     )
 }
 

@@ -1,0 +1,95 @@
+//! Temporary files, which get their final name once they are complete.
+//!
+//! A process that is killed leaves its temporary file behind, and that file can be large or contain
+//! a secret. So the next writer of the same path removes it. A writer locks its file before it
+//! writes the first byte, which tells the file from such a leftover.
+
+use std::ffi::OsStr;
+use std::fs::{self, DirEntry, File};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use tempfile::NamedTempFile;
+
+use crate::os;
+
+/// The end of each temporary name, as in `client.toml.Xq3v9A.kvfs-tmp`.
+const SUFFIX: &str = ".kvfs-tmp";
+
+/// Creates a file with mode 0600 in the directory of `path`. Dropping the result removes the file.
+pub fn beside(path: &Path) -> io::Result<NamedTempFile> {
+    let mut prefix = path.file_name().unwrap_or_default().to_owned();
+    prefix.push(".");
+    let directory = directory_of(path);
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        // A leftover that cannot be removed does not prevent the write.
+        remove_if_left_over(&entry, &prefix).ok();
+    }
+
+    let file = tempfile::Builder::new()
+        .prefix(&prefix)
+        .suffix(SUFFIX)
+        .tempfile_in(directory)?;
+    // On a file system without locks, no other writer can lock and remove the file either.
+    file.as_file().try_lock().ok();
+    Ok(file)
+}
+
+/// Syncs the directory of `path`, which makes the name of that file durable.
+pub fn sync_name(path: &Path) -> io::Result<()> {
+    os::sync_all(&File::open(directory_of(path))?)
+}
+
+pub(crate) fn directory_of(path: &Path) -> &Path {
+    let parent = path.parent().filter(|parent| *parent != Path::new(""));
+    parent.unwrap_or(Path::new("."))
+}
+
+fn remove_if_left_over(entry: &DirEntry, prefix: &OsStr) -> io::Result<()> {
+    let name = entry.file_name();
+    let name = name.as_bytes();
+    if !name.starts_with(prefix.as_bytes()) || !name.ends_with(SUFFIX.as_bytes()) {
+        return Ok(());
+    }
+    // An empty file may belong to a writer that is about to lock it.
+    let found = entry.metadata()?;
+    if !found.is_file() || found.len() == 0 {
+        return Ok(());
+    }
+    // NFS locks only files that are open for writing.
+    let file = File::options().write(true).open(entry.path())?;
+    file.try_lock()?;
+    fs::remove_file(entry.path())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn next_writer_removes_only_the_leftovers_of_its_path() -> io::Result<()> {
+        let home = tempfile::tempdir()?;
+        let path = home.path().join("backup");
+        let mut running = beside(&path)?;
+        running.write_all(b"data")?;
+        let left_over = home.path().join("backup.Xq3v9A.kvfs-tmp");
+        let others = ["backup", "backup.before.tmp", "other.Xq3v9A.kvfs-tmp"];
+        let others = others.map(|name| home.path().join(name));
+        for file in others.iter().chain([&left_over]) {
+            fs::write(file, "data")?;
+        }
+
+        let next = beside(&path)?;
+        assert!(!left_over.exists());
+        assert!(running.path().exists());
+        assert!(others.iter().all(|file| file.exists()));
+        assert!(next.path().to_string_lossy().ends_with(SUFFIX));
+        let mode = next.as_file().metadata()?.permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+        Ok(())
+    }
+}

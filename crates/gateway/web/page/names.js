@@ -26,12 +26,12 @@ export function checkName(name) {
 export const searchable = text => text.toLowerCase().normalize('NFC');
 
 /**
- * Returns a word that a shell reads as this text.
+ * Returns a word that a shell reads as this text. In fish, a backslash has a meaning between single quotes too.
  * @param {string} text
  */
 export function quote(text) {
   if (/^[\w@%+:,./-][\w@%+=:,./-]*$/.test(text)) return text;
-  if (text.search(INVISIBLE) < 0) return `'${text.replaceAll("'", "'\\''")}'`;
+  if (text.search(INVISIBLE) < 0) return `'${text.replace(/['\\]/g, "'\\$&'")}'`;
   /** @param {string} character */
   const bytes = character =>
     [...new TextEncoder().encode(character)].map(byte => `\\x${byte.toString(16).padStart(2, '0')}`).join('');

@@ -43,7 +43,10 @@ fn a_backup_is_taken_and_verified_while_the_store_runs() {
         0o600,
         "it holds secrets"
     );
-    assert!(!store.dir.join("one.kvfs.tmp").exists());
+    for entry in std::fs::read_dir(&store.dir).unwrap() {
+        let name = entry.unwrap().file_name();
+        assert!(!name.to_string_lossy().starts_with("one.kvfs."), "{name:?}");
+    }
 
     // Gateways regularly renew their leases in the metadata, and each renewal changes its state. So
     // repeat until the running store and the backup are at the same state.

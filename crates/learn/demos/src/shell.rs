@@ -149,7 +149,7 @@ fn node(cluster: &Processes, who: ProcessId) -> String {
 
 fn source(words: &Words) -> String {
     match words.get("text") {
-        Some(text) => format!("printf '%s' '{text}'"),
+        Some(text) => format!("printf '%s' {}", bootstrap::shell::quote(text)),
         None => format!(
             "head -c {} /dev/urandom",
             words.get("size").unwrap_or("100").trim_end_matches('B')

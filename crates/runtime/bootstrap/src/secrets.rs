@@ -81,8 +81,9 @@ pub fn read(path: &Path) -> io::Result<Secret> {
     let mode = fs::metadata(path)?.permissions().mode() & 0o777;
     if mode & 0o077 != 0 && !is_mode_fixed(path) {
         let message = format!(
-            "{0} has mode {mode:03o}, so other users can access it: run `chmod 600 {0}`",
-            path.display()
+            "{} has mode {mode:03o}, so other users can access it: run `chmod 600 {}`",
+            path.display(),
+            crate::shell::quote(&path.to_string_lossy())
         );
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, message));
     }

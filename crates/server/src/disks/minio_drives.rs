@@ -64,8 +64,9 @@ pub fn check(
             "{problem}. Use {hidden} instead, which MinIO ignores"
         );
         let warning = format!(
-            "{problem}. Stop the server, run `mv -T {folder} {hidden}`, and start it with the new \
-             path"
+            "{problem}. Stop the server, run `mv -T {} {}`, and start it with the new path",
+            bootstrap::shell::quote(&folder.to_string()),
+            bootstrap::shell::quote(&hidden.to_string())
         );
         if !warnings.contains(&warning) {
             tracing::warn!("{warning}");

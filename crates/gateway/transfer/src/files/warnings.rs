@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use bootstrap::shell::quote;
+
 use super::directory::ancestors;
 use super::plan::Plan;
 
@@ -19,8 +21,10 @@ impl Plan {
         let filter = &self.rules.filter;
         if deletes && let Some(bare) = filter.misses_top_level(name) {
             self.rejected_arguments.insert(format!(
-                "'*/{bare}' does not match at the top level of the folder; add --exclude '{bare}' \
-                 to keep those files, or --include '{bare}' to delete them"
+                "{} does not match at the top level of the folder; add --exclude {word} to keep \
+                 those files, or --include {word} to delete them",
+                quote(&format!("*/{bare}")),
+                word = quote(bare)
             ));
         }
         if filter.is_empty() || filter.matching(name).next().is_some() {
@@ -32,10 +36,11 @@ impl Plan {
                 continue;
             };
             let bare = text.trim_start_matches("*/");
+            let below = quote(&format!("{bare}/*"));
             let advice = if text == folder || bare.starts_with('*') {
-                format!("'{bare}/*'")
+                below
             } else {
-                format!("'{bare}/*' and '*/{bare}/*'")
+                format!("{below} and {}", quote(&format!("*/{bare}/*")))
             };
             let explanation =
                 format!("--exclude {text} does not exclude the files below it; write {advice}");
@@ -44,7 +49,8 @@ impl Plan {
             } else if deletes {
                 // The pattern matches files elsewhere, and may be meant only for those.
                 found.insert(format!(
-                    "{explanation}, or add --include '{folder}/*' to delete those files"
+                    "{explanation}, or add --include {} to delete those files",
+                    quote(&format!("{folder}/*"))
                 ));
             }
         }

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::io;
 
 use admin_api::advice::DAMAGED_METADATA;
+use bootstrap::shell;
 use consensus::snapshot::SnapshotError;
 use consensus::{ConsensusError, FileError, RestoreError};
 use domain::codec::CodecError;
@@ -49,7 +50,10 @@ fn for_coordinator(error: &FileError) -> String {
     match error {
         FileError::UnfinishedRestore => "run `kvfs meta restore` again".into(),
         FileError::UnfinishedMigration { dir } => {
-            format!("run `kvfs migrate {}` again", dir.display())
+            format!(
+                "run `kvfs migrate {}` again",
+                shell::quote(&dir.to_string_lossy())
+            )
         }
         FileError::DamagedLog { dir, .. } => format!(
             "for `kvfs server`, move the folder `meta` of the data directory aside and start \
@@ -58,7 +62,7 @@ fn for_coordinator(error: &FileError) -> String {
              replace`. Otherwise `kvfs coord members recover --data-dir {} --accept-loss` \
              continues with its tables and the log up to the damage. Later changes are lost, \
              unless the tables have them",
-            dir.display()
+            shell::quote(&dir.to_string_lossy())
         ),
         FileError::UnknownCommands { .. } => {
             "if that line was written before `kvfs migrate`, begin with a later backup (--from)"
@@ -70,9 +74,10 @@ fn for_coordinator(error: &FileError) -> String {
 fn for_data_node(error: &dn::OpenError) -> Option<String> {
     match error {
         dn::OpenError::Disk { .. } => None,
-        dn::OpenError::NeedsMigration { path } => {
-            Some(format!("convert it with `kvfs migrate {}`", path.display()))
-        }
+        dn::OpenError::NeedsMigration { path } => Some(format!(
+            "convert it with `kvfs migrate {}`",
+            shell::quote(&path.to_string_lossy())
+        )),
         dn::OpenError::DiskHeader { .. } => Some(
             "if the disk is damaged, keep this directory until `kvfs status` says safe, and add a \
              node with another address and a new directory with `kvfs node add`"

@@ -76,7 +76,7 @@ impl fmt::Display for StoreAmbiguity {
                 f,
                 "kvfs would use the login at {url}; add {option} for that store, or --client {} \
                  for the server above this directory",
-                path.display()
+                bootstrap::shell::quote(&path.to_string_lossy())
             ),
         }
     }

@@ -238,7 +238,7 @@ fn the_check_of_a_cluster_prints_its_own_steps_and_blockers() {
         "port 19500",
         "MinIO's parity EC:4",
         "redundancy EC:4, and survives the loss of 4 of its drives, or 2 of its servers",
-        "AWS_ACCESS_KEY_ID='boss'",
+        "AWS_ACCESS_KEY_ID=boss ",
         "kvfs import --from https://m1:9000 --compare s3://",
         "MINIO_IDENTITY_LDAP_SERVER_ADDR",
         "MINIO_KMS_KES_ENDPOINT",

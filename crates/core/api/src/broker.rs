@@ -92,6 +92,19 @@ pub struct Message {
     pub body: Bytes,
 }
 
+/// Why a message does not count as delivered.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PublishError {
+    /// The broker has refused the message, or has not responded. Try again soon.
+    #[error("{0}")]
+    Failed(String),
+
+    /// One queue has refused the message, but other queues may have taken it. Each attempt gives
+    /// those another copy, so repeat as little as possible.
+    #[error("{0}")]
+    Partial(String),
+}
+
 /// Sends messages to brokers. Each call has its own deadline, and may be cancelled.
 ///
 /// An error is a printable clause without a password, such as "the broker refuses the login".
@@ -99,7 +112,12 @@ pub struct Message {
 pub trait Publisher: Send + Sync {
     /// Returns once the broker has acknowledged the message. `target` is the name of the target,
     /// whose calls share their connections. Concurrent calls can arrive in any order.
-    async fn publish(&self, target: &str, broker: &Broker, message: Message) -> Result<(), String>;
+    async fn publish(
+        &self,
+        target: &str,
+        broker: &Broker,
+        message: Message,
+    ) -> Result<(), PublishError>;
 
     /// Connects and logs in. It publishes nothing, creates nothing, and keeps no connection.
     async fn test(&self, broker: &Broker) -> Result<(), String>;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::broker::{Broker, Message, Publisher};
+use api::broker::{Broker, Message, PublishError, Publisher};
 use async_trait::async_trait;
 use platform::sync::Mutex;
 
@@ -16,16 +16,22 @@ impl SimBrokers {
         *self.0.lock() = Some(publisher);
     }
 
-    fn get(&self) -> Result<Arc<dyn Publisher>, &'static str> {
+    fn get(&self) -> Result<Arc<dyn Publisher>, String> {
         let publisher = self.0.lock().clone();
-        publisher.ok_or("the simulated network has no broker")
+        publisher.ok_or_else(|| "the simulated network has no broker".to_owned())
     }
 }
 
 #[async_trait]
 impl Publisher for SimBrokers {
-    async fn publish(&self, target: &str, broker: &Broker, message: Message) -> Result<(), String> {
-        self.get()?.publish(target, broker, message).await
+    async fn publish(
+        &self,
+        target: &str,
+        broker: &Broker,
+        message: Message,
+    ) -> Result<(), PublishError> {
+        let publisher = self.get().map_err(PublishError::Failed)?;
+        publisher.publish(target, broker, message).await
     }
 
     async fn test(&self, broker: &Broker) -> Result<(), String> {

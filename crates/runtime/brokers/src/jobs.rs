@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::broker::Message;
+use api::broker::{Message, PublishError};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -21,11 +21,11 @@ pub(crate) struct Job {
     pub message: Message,
     /// When the caller stops waiting.
     pub deadline: Instant,
-    reply: Option<oneshot::Sender<Result<(), String>>>,
+    reply: Option<oneshot::Sender<Result<(), PublishError>>>,
 }
 
 impl Job {
-    pub fn new(message: Message) -> (Self, oneshot::Receiver<Result<(), String>>) {
+    pub fn new(message: Message) -> (Self, oneshot::Receiver<Result<(), PublishError>>) {
         let (reply, result) = oneshot::channel();
         let job = Self {
             message,
@@ -42,6 +42,11 @@ impl Job {
 
     /// Gives the caller its result, unless it has one already or was cancelled.
     pub fn finish(&mut self, result: Result<(), String>) {
+        self.finish_with(result.map_err(PublishError::Failed));
+    }
+
+    /// Like [`Self::finish`], for any kind of error.
+    pub fn finish_with(&mut self, result: Result<(), PublishError>) {
         if let Some(reply) = self.reply.take() {
             // A caller that was cancelled sends the event again later.
             reply.send(result).ok();

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use api::broker::{Broker, BrokerAddress, Message, Publisher};
+use api::broker::{Broker, BrokerAddress, Message, PublishError, Publisher};
 use async_trait::async_trait;
 use client::Connector;
 use platform::sync::Mutex;
@@ -103,7 +103,12 @@ impl Brokers {
 
 #[async_trait]
 impl Publisher for Brokers {
-    async fn publish(&self, target: &str, broker: &Broker, message: Message) -> Result<(), String> {
+    async fn publish(
+        &self,
+        target: &str,
+        broker: &Broker,
+        message: Message,
+    ) -> Result<(), PublishError> {
         let (mut job, result) = Job::new(message);
         let deadline = job.deadline;
         let published = async {
@@ -111,10 +116,13 @@ impl Publisher for Brokers {
             while let Err(returned) = self.queue(target, broker).send(job).await {
                 job = returned.0;
             }
-            let stopped = |_| "the target changed while the event was being sent".to_owned();
-            result.await.map_err(stopped)?
+            let stopped = "the target changed while the event was being sent";
+            result
+                .await
+                .map_err(|_| PublishError::Failed(stopped.to_owned()))?
         };
-        timeout_at(deadline, published).await.map_err(|_| late())?
+        let result = timeout_at(deadline, published).await;
+        result.map_err(|_| PublishError::Failed(late()))?
     }
 
     async fn test(&self, broker: &Broker) -> Result<(), String> {

@@ -10,6 +10,7 @@
 //! gateway's lease has ended, and repeats the last round.
 
 mod delivery;
+mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -25,6 +26,7 @@ use s3_wire::error::Result;
 use s3_wire::settings::notification::Source;
 
 use self::delivery::{Delivery, Event, Pauses};
+use self::throttle::Throttle;
 use super::Store;
 use super::rounds::{self, Follower, Pair, Pending};
 
@@ -49,6 +51,7 @@ struct Progress {
     feed: Option<Cursor>,
     /// How often the delivery of each event after the cursor has failed.
     failed: BTreeMap<u64, u64>,
+    throttle: Throttle,
 }
 
 /// A notifier, with the pauses that its webhooks have asked for.
@@ -174,9 +177,13 @@ impl Notifier {
                     target,
                     receiver,
                 };
-                delivery
-                    .send_all(keys, &mut progress.arrived, &mut progress.failed)
-                    .await
+                let Progress {
+                    arrived,
+                    failed,
+                    throttle,
+                    ..
+                } = progress;
+                delivery.send_all(keys, arrived, failed, throttle).await
             }
             Err(why) => (
                 keys.first().map(|events| events[0].number()),
@@ -223,5 +230,8 @@ impl Progress {
             .retain(|number| is_same && *number > cursor.after);
         self.failed
             .retain(|number, _| is_same && *number > cursor.after);
+        if !is_same {
+            self.throttle = Throttle::default();
+        }
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::broker::{Message, Publisher};
+use api::broker::{Broker, Message, PublishError, Publisher};
 use api::http_client::{HttpClient, IgnoreBody, TrustedCa};
 use domain::BucketName;
 use domain::encryption::Parent;
@@ -24,14 +24,12 @@ use s3_wire::settings::notification::{Rule, Source};
 use serde_json::Value;
 use tokio::time::Instant;
 
+use super::throttle::Throttle;
 use crate::store::{ObjectLookup, Store};
 
 /// Time after which a round sends no further request. Progress is saved only between rounds, so
 /// short rounds keep a failover from repeating many events.
 const ROUND: Duration = Duration::from_secs(1);
-
-/// Maximum number of open requests or unacknowledged messages of a round.
-const MAX_REQUESTS: usize = 16;
 
 /// A change that matches a notification rule.
 pub(super) struct Event<'a> {
@@ -102,82 +100,118 @@ pub(super) struct Delivery<'a> {
 
 /// The result for one key: the numbers of the delivered events, and the first undelivered event
 /// with its error, if any.
-type Sent = (Vec<u64>, Option<(u64, Option<String>)>);
+type Sent = (Vec<u64>, Option<(u64, Option<PublishError>)>);
+
+/// What a round may still do before it sends no further event.
+struct Allowance {
+    deadline: Instant,
+    /// A round stops after a few failures, so that a target that is down does not get a request for
+    /// every event of the page.
+    failures: Mutex<usize>,
+}
 
 impl Delivery<'_> {
     /// Sends the events of each key in order. Returns the number of the first undelivered event,
-    /// and its error if it has failed. `failed` counts the failures of each event.
+    /// and the error that holds it back, if any. `failed` counts the failures of each event.
     pub async fn send_all(
         &self,
         mut keys: Vec<Vec<Event<'_>>>,
         arrived: &mut BTreeSet<u64>,
         failed: &mut BTreeMap<u64, u64>,
+        throttle: &mut Throttle,
     ) -> (Option<u64>, Option<String>) {
+        let Some((oldest, others)) = keys.split_first_mut() else {
+            return (None, None);
+        };
+        let oldest = oldest[0].number();
+        if let Some(why) = self.broker().and_then(|to| throttle.holds(to, oldest)) {
+            return (Some(oldest), Some(why.to_owned()));
+        }
+
         // The key with the oldest event stays first, because that event holds the cursor back. Sort
         // the other keys by their failures. A round ends after a few failures, so keys that keep
         // failing would otherwise starve the rest.
-        if let Some((_, others)) = keys.split_first_mut() {
-            others.sort_by_key(|events| failed.get(&events[0].number()).copied());
-        }
+        others.sort_by_key(|events| failed.get(&events[0].number()).copied());
 
-        let deadline = Instant::now() + ROUND;
-        let failures = Mutex::new(0);
+        let allowance = Allowance {
+            deadline: Instant::now() + ROUND,
+            failures: Mutex::new(throttle.window()),
+        };
         let sends: Vec<_> = keys
             .into_iter()
-            .map(|events| self.send_key(events, deadline, &failures).boxed())
+            .map(|events| self.send_key(events, &allowance).boxed())
             .collect();
         let results: Vec<_> = stream::iter(sends)
-            .buffer_unordered(MAX_REQUESTS)
+            .buffer_unordered(throttle.window())
             .collect()
             .await;
 
         arrived.extend(results.iter().flat_map(|(done, _)| done));
-        for (_, left) in &results {
-            if let Some((number, Some(_))) = left {
-                *failed.entry(*number).or_default() += 1;
-            }
+        let left: BTreeMap<_, _> = results.into_iter().filter_map(|(_, left)| left).collect();
+        for (number, _) in left.iter().filter(|(_, error)| error.is_some()) {
+            *failed.entry(*number).or_default() += 1;
         }
-        let first = results.into_iter().filter_map(|(_, left)| left).min();
+        let Some((&first, error)) = left.first_key_value() else {
+            throttle.widen();
+            return (None, None);
+        };
         debug_assert!(
-            first
-                .as_ref()
-                .is_none_or(|(number, _)| !arrived.contains(number)),
+            !arrived.contains(&first),
             "the event that holds the cursor has not arrived"
         );
-        first.map_or((None, None), |(number, why)| (Some(number), why))
+
+        let mut errors = left.values().flatten();
+        let partial = errors.find(|error| matches!(error, PublishError::Partial(_)));
+        if let Some((to, partial)) = self.broker().zip(partial) {
+            throttle.hold(to, first, partial.to_string());
+        } else if left.values().all(Option::is_none) {
+            throttle.widen();
+        }
+        (
+            Some(first),
+            error.as_ref().or(partial).map(ToString::to_string),
+        )
     }
 
-    async fn send_key(
-        &self,
-        events: Vec<Event<'_>>,
-        deadline: Instant,
-        failures: &Mutex<usize>,
-    ) -> Sent {
+    fn broker(&self) -> Option<&Broker> {
+        match &self.receiver {
+            Receiver::Webhook(_) => None,
+            Receiver::Broker(broker) => Some(broker),
+        }
+    }
+
+    async fn send_key(&self, events: Vec<Event<'_>>, allowance: &Allowance) -> Sent {
         let mut done = Vec::new();
         for event in events {
             let number = event.number();
-            // Stop after a few failures, so that a target that is down does not get a request for
-            // every event of the page.
-            let is_down = *failures.lock() >= MAX_REQUESTS;
-            if is_down || deadline <= Instant::now() || self.pauses.holds(self.target) {
+            let is_down = *allowance.failures.lock() == 0;
+            if is_down || allowance.deadline <= Instant::now() || self.pauses.holds(self.target) {
                 return (done, Some((number, None)));
             }
-            if let Err(why) = self.send(event).await {
-                *failures.lock() += 1;
-                return (done, Some((number, Some(why))));
+            if let Err(error) = self.send(event).await {
+                let mut failures = allowance.failures.lock();
+                *failures = match error {
+                    PublishError::Failed(_) => failures.saturating_sub(1),
+                    PublishError::Partial(_) => 0,
+                };
+                return (done, Some((number, Some(error))));
             }
             done.push(number);
         }
         (done, None)
     }
 
-    async fn send(&self, mut event: Event<'_>) -> Result<(), String> {
+    async fn send(&self, mut event: Event<'_>) -> Result<(), PublishError> {
         if event.rule.needs_version(event.change) {
-            let described = self.describe(&mut event).await;
-            described.map_err(|error| format!("the lookup of its object failed: {error}"))?;
+            self.describe(&mut event).await.map_err(|error| {
+                PublishError::Failed(format!("the lookup of its object failed: {error}"))
+            })?;
         }
         match &self.receiver {
-            Receiver::Webhook(webhook) => self.post(webhook, &event).await,
+            Receiver::Webhook(webhook) => {
+                let posted = self.post(webhook, &event).await;
+                posted.map_err(PublishError::Failed)
+            }
             Receiver::Broker(broker) => {
                 let message = event.message(self.bucket);
                 self.publisher.publish(self.target, broker, message).await

@@ -11,7 +11,7 @@ use admin_api::buckets::history::{NewTarget, Target, TargetCheckOptions};
 use admin_api::endpoints::{CHECK_TARGET, PUT_TARGET};
 use admin_api::keys::NewAccessKey;
 use admin_api::{AdminError, AdminErrorKind};
-use api::broker::{Broker, Message, Publisher};
+use api::broker::{Broker, Message, PublishError, Publisher};
 use async_trait::async_trait;
 use client::s3::S3Path;
 use futures_util::{StreamExt, stream};
@@ -29,6 +29,7 @@ use crate::support::MS;
 const URL: &str = "kafka://k1.test,k2.test/uploads";
 const PASSWORD: &str = "sésame: @ouvre";
 const REFUSAL: &str = "the broker refuses the login";
+const FULL: &str = "a queue is full";
 
 #[test]
 fn each_key_arrives_in_order_while_the_broker_and_the_servers_fail() {
@@ -77,6 +78,85 @@ fn cursor_passes_only_acknowledged_events() {
         broker.set(Mode::Up);
         until_waiting(&site, 0).await;
         assert_eq!(broker.first_arrivals()["1"], [1, 2]);
+    })
+}
+
+#[test]
+fn a_key_that_is_refused_for_good_repeats_no_other_event() {
+    on_one_thread(async {
+        let (site, broker) = start_with_broker(Shape::of(&[1])).await;
+        broker.set(Mode::Refuses("0"));
+        write(&site, 0..40, 2).await;
+        pass(600 * SECOND).await;
+        assert_eq!(broker.copies().into_values().collect::<Vec<_>>(), [2; 39]);
+
+        // Such a refusal leaves no copies, so the pause stays short.
+        broker.set(Mode::Up);
+        pass(11 * SECOND).await;
+        assert_eq!(broker.copies().into_values().collect::<Vec<_>>(), [2; 40]);
+    })
+}
+
+#[test]
+fn a_full_queue_repeats_only_the_oldest_event_and_ever_more_rarely() {
+    on_one_thread(async {
+        let (site, broker) = start_with_full_queue().await;
+        pass(90 * SECOND).await;
+        let early = broker.copies();
+        assert!(early["0"] <= 8, "{early:?}");
+        assert_eq!(early.values().filter(|copies| **copies > 1).count(), 1);
+        assert!(early.len() <= 16, "{early:?}");
+
+        pass(3600 * SECOND).await;
+        let mut late = broker.copies();
+        let repeats = late.insert("0".into(), early["0"]).unwrap() - early["0"];
+        assert!((10..=15).contains(&repeats), "{repeats}");
+        assert_eq!(late, early);
+        let warning = until_warning(&site, 0, WarningCode::ReaderBehind).await;
+        assert!(warning.text.ends_with(FULL), "{warning:?}");
+
+        // The full queue lacks the other events of the first round, so they come once more.
+        broker.set(Mode::Up);
+        pass(320 * SECOND).await;
+        let mut all = broker.copies();
+        assert_eq!(all.len(), 40);
+        all.remove("0");
+        for (key, copies) in all {
+            assert_eq!(copies, 1 + usize::from(early.contains_key(&key)), "{key}");
+        }
+    })
+}
+
+#[test]
+fn a_queue_that_is_read_slowly_causes_few_repeats() {
+    on_one_thread(async {
+        let (site, broker) = start_with_full_queue().await;
+        for _ in 0..40 {
+            pass(20 * SECOND).await;
+            broker.set(Mode::Full { free: 1 });
+        }
+        until_waiting(&site, 0).await;
+        let copies = broker.copies();
+        assert!(copies.values().all(|copies| *copies <= 6), "{copies:?}");
+    })
+}
+
+#[test]
+fn a_changed_target_ends_the_pause_for_a_full_queue() {
+    on_one_thread(async {
+        let (site, broker) = start_with_full_queue().await;
+        pass(1000 * SECOND).await;
+        let calls = broker.calls();
+        while broker.calls() == calls {
+            pass(SECOND).await;
+        }
+
+        broker.set(Mode::Up);
+        let admin = site.clients[0].admin();
+        let other = new_target("amqp://mq.test?exchange=other");
+        admin.send(&PUT_TARGET, &other).await.unwrap();
+        pass(20 * SECOND).await;
+        assert_eq!(broker.copies().len(), 40);
     })
 }
 
@@ -228,6 +308,12 @@ pub enum Mode {
     Flaky,
     /// Stores the messages of this key without an acknowledgement.
     LosesAcknowledgements(&'static str),
+    /// Refuses the messages of this key, like a partition that lacks its replicas.
+    Refuses(&'static str),
+    /// Stores each message in one queue, while another queue takes only this many more.
+    Full {
+        free: usize,
+    },
 }
 
 #[derive(Default)]
@@ -251,6 +337,16 @@ impl FakeBroker {
         self.0.lock().calls
     }
 
+    /// Returns how many messages have arrived for each key.
+    fn copies(&self) -> BTreeMap<String, usize> {
+        let mut copies = BTreeMap::new();
+        for (_, _, message) in &self.0.lock().arrived {
+            let key = String::from_utf8(message.key.clone()).unwrap();
+            *copies.entry(key).or_default() += 1;
+        }
+        copies
+    }
+
     /// Returns the lengths in the events of each key, in the order in which they first arrived.
     pub fn first_arrivals(&self) -> BTreeMap<String, Vec<u64>> {
         let (mut seen, mut keys) = (BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
@@ -268,29 +364,44 @@ impl FakeBroker {
 
 #[async_trait]
 impl Publisher for FakeBroker {
-    async fn publish(&self, _: &str, broker: &Broker, message: Message) -> Result<(), String> {
+    async fn publish(
+        &self,
+        _: &str,
+        broker: &Broker,
+        message: Message,
+    ) -> Result<(), PublishError> {
         pass(MS).await;
-        let (is_acknowledged, wait) = {
+        let refusal = Err(PublishError::Failed(REFUSAL.into()));
+        let silence = Err(PublishError::Failed("the broker has not responded".into()));
+        let (result, is_frozen) = {
             let mut state = self.0.lock();
             state.calls += 1;
-            let outcome = match state.mode {
-                Mode::Down => return Err(REFUSAL.into()),
-                Mode::Flaky if state.calls.is_multiple_of(19) => return Err(REFUSAL.into()),
-                Mode::Flaky => (!state.calls.is_multiple_of(13), Duration::ZERO),
-                Mode::Frozen => (false, 10 * SECOND),
-                Mode::LosesAcknowledgements(key) => (message.key != key.as_bytes(), Duration::ZERO),
-                Mode::Up => (true, Duration::ZERO),
+            let mode = state.mode;
+            let result = match mode {
+                Mode::Down => return refusal,
+                Mode::Refuses(key) if message.key == key.as_bytes() => return refusal,
+                Mode::Flaky if state.calls.is_multiple_of(19) => return refusal,
+                Mode::Flaky if state.calls.is_multiple_of(13) => silence,
+                Mode::Frozen => silence,
+                Mode::LosesAcknowledgements(key) if message.key == key.as_bytes() => silence,
+                Mode::Full { free: 0 } => Err(PublishError::Partial(FULL.into())),
+                Mode::Full { free } => {
+                    state.mode = Mode::Full { free: free - 1 };
+                    Ok(())
+                }
+                Mode::Up | Mode::Flaky | Mode::Refuses(_) | Mode::LosesAcknowledgements(_) => {
+                    Ok(())
+                }
             };
             state
                 .arrived
                 .push((Instant::now(), broker.clone(), message));
-            outcome
+            (result, matches!(mode, Mode::Frozen))
         };
-        if is_acknowledged {
-            return Ok(());
+        if is_frozen {
+            pass(10 * SECOND).await;
         }
-        pass(wait).await;
-        Err("the broker has not responded".into())
+        result
     }
 
     async fn test(&self, _: &Broker) -> Result<(), String> {
@@ -309,6 +420,16 @@ pub async fn start_with_broker(shape: Shape) -> (Site, Arc<FakeBroker>) {
     admin.send(&PUT_TARGET, &new_target(URL)).await.unwrap();
     let rule = set_rule(client, SERVER_BUCKET, "arn:minio:sqs::1:kafka");
     rule.await.unwrap();
+    (site, broker)
+}
+
+/// Starts a server on which one event for each of 40 keys meets a full queue. Key 0 is the oldest.
+async fn start_with_full_queue() -> (Site, Arc<FakeBroker>) {
+    let (site, broker) = start_with_broker(Shape::of(&[1])).await;
+    broker.set(Mode::Down);
+    write(&site, 0..1, 1).await;
+    write(&site, 1..40, 1).await;
+    broker.set(Mode::Full { free: 0 });
     (site, broker)
 }
 

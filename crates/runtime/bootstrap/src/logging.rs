@@ -25,7 +25,10 @@ pub const REQUESTS: &str = "request";
 pub const LOG_VARIABLE: &str = "KVFS_LOG";
 
 /// Default levels of verbose libraries. The user's filter can override them.
-const QUIET: &str = "openraft=error,raft_log=warn,chunked_wal=warn";
+///
+/// lapin logs an error for each failed attempt, with the broker's text as it is. The status of the
+/// target already shows that reason, in a form that is safe to print.
+const QUIET: &str = "openraft=error,raft_log=warn,chunked_wal=warn,lapin=off";
 
 /// Whether requests need spans: for traces, for a log filter, or to show request ids in the formats
 /// of `tracing-subscriber`.

@@ -1,8 +1,9 @@
 //! A publisher for one exchange of an AMQP 0-9-1 broker, such as RabbitMQ.
 //!
-//! All messages share one channel, and none waits for the previous one. The broker confirms them by
-//! their number. It also confirms a message that reached no queue, but returns that message first.
-//! A return has no number, so the message is recognized by its body.
+//! The broker also confirms a message that reached no queue, but returns that message first. A
+//! return has no number, and lapin attaches it to the next confirm, which can belong to another
+//! message. So messages go out in *batches* on one channel, and a batch is judged only when all its
+//! confirms have arrived. By then, all its returns are known, and each is recognized by its body.
 //!
 //! During an *alarm*, RabbitMQ stops reading from its publishers. It still processes what they have
 //! sent when the alarm ends, even if they have disconnected. So each new attempt would add a copy.
@@ -10,48 +11,32 @@
 //! attempt with the same message gets the confirm of the first one.
 
 mod connection;
-mod frames;
+mod socket;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::pin::pin;
-use std::time::Duration;
 
-use api::broker::{AmqpAddress, Message};
+use api::broker::{AmqpAddress, Message, PublishError};
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use lapin::{Channel, Confirmation, Event};
 use tokio::time::{Instant, sleep_until};
 
-use self::connection::{Connection, HEARTBEAT_S};
-use self::frames::Frame;
+use self::connection::{Connection, describe};
 use crate::dial::Dialer;
 use crate::jobs::{IDLE, Job, Jobs, MAX_JOBS, TIMEOUT, before, late};
-
-/// A broker that has sent nothing for this time is gone. Only this ends a blocked connection.
-const SILENCE: Duration = Duration::from_secs(2 * HEARTBEAT_S as u64);
 
 /// Publishes jobs until the queue has been idle for a while.
 pub(crate) async fn run(dialer: Dialer, address: AmqpAddress, mut jobs: Jobs) {
     let mut idle_at = Instant::now() + IDLE;
-    while let Some(mut first) = jobs.next_or_close(idle_at).await {
-        let connect = async {
-            let mut connection = Connection::open(&dialer, &address).await?;
-            connection.prepare(&address).await?;
-            Ok(connection)
-        };
-        idle_at = match before(first.deadline, connect).await {
-            Ok(connection) => {
-                let session = Session::new(&dialer, &address, connection);
-                session.run(first, &mut jobs).await
-            }
+    while let Some(first) = jobs.next_or_close(idle_at).await {
+        idle_at = match before(first.deadline, Session::open(&dialer, &address)).await {
+            Ok(session) => session.run(first, &mut jobs).await,
             Err(why) => {
                 // The jobs that came meanwhile would each fail in the same way.
-                let waiting: Vec<_> = std::iter::from_fn(|| jobs.waiting())
-                    .take(MAX_JOBS)
-                    .collect();
-                first.finish(Err(why.clone()));
-                for mut job in waiting {
-                    job.finish(Err(why.clone()));
-                }
+                fail(&mut with_waiting(first, &mut jobs), &why);
                 Instant::now() + IDLE
             }
         };
@@ -64,231 +49,184 @@ pub(crate) async fn test(dialer: &Dialer, address: &AmqpAddress) -> Result<(), S
     Ok(())
 }
 
-/// A message that the broker has not confirmed yet.
-struct Sent {
-    job: Job,
-    /// The error, if the broker has returned the message.
-    returned: Option<String>,
-}
-
-/// The part of a returned message that has arrived so far.
-struct Returning {
-    why: String,
-    /// `None` until the header has arrived.
-    body_bytes: Option<u64>,
-    body: Vec<u8>,
-}
-
 /// The messages of one connection.
 struct Session<'a> {
     dialer: &'a Dialer,
     address: &'a AmqpAddress,
-    connection: Connection<'a>,
-    /// The unconfirmed messages by their number, which starts at 1.
-    sent: BTreeMap<u64, Sent>,
-    last_tag: u64,
+    connection: Connection,
+    channel: Channel,
+    events: BoxStream<'static, Event>,
+    /// The error for callers while the broker does not read, because it lacks memory or disk space.
+    alarm: Option<String>,
+    /// The jobs whose messages wait for their confirms.
+    batch: Vec<Job>,
     /// The last messages that were confirmed after their callers had left.
     unclaimed: VecDeque<Message>,
-    returning: Option<Returning>,
     used_at: Instant,
-    heard_at: Instant,
-    beat_at: Instant,
 }
 
 impl<'a> Session<'a> {
-    fn new(dialer: &'a Dialer, address: &'a AmqpAddress, connection: Connection<'a>) -> Self {
-        let now = Instant::now();
-        Self {
+    async fn open(dialer: &'a Dialer, address: &'a AmqpAddress) -> Result<Self, String> {
+        let connection = Connection::open(dialer, address).await?;
+        let events = connection.amqp.events_listener().boxed();
+        let prepared = connection.prepare(address).await;
+        Ok(Self {
             dialer,
             address,
-            beat_at: now + connection.beat_every,
+            channel: prepared.map_err(|error| describe(dialer, &error))?,
             connection,
-            sent: BTreeMap::new(),
-            last_tag: 0,
+            events,
+            alarm: None,
+            batch: Vec::new(),
             unclaimed: VecDeque::new(),
-            returning: None,
-            used_at: now,
-            heard_at: now,
-        }
+            used_at: Instant::now(),
+        })
     }
 
     /// Publishes until the connection fails or is idle. Returns when the target counts as idle.
     async fn run(mut self, first: Job, jobs: &mut Jobs) -> Instant {
-        self.accept(first);
-        match self.serve(jobs).await {
+        match self.serve(first, jobs).await {
             Ok(()) => self.connection.close().await,
-            Err(why) => self.fail_callers(&why),
+            Err(why) => fail(&mut self.batch, &why),
         }
         self.used_at + IDLE
     }
 
-    async fn serve(&mut self, jobs: &mut Jobs) -> Result<(), String> {
-        let mut timer = pin!(sleep_until(self.beat_at));
-        loop {
-            // A timer that fires early does no harm, so most messages need not move it.
-            let wake_at = self.deadline().min(self.beat_at);
-            if wake_at < timer.deadline() || timer.is_elapsed() {
-                timer.as_mut().reset(wake_at);
+    async fn serve(&mut self, first: Job, jobs: &mut Jobs) -> Result<(), String> {
+        let mut next = Some(first);
+        while let Some(first) = next {
+            for job in with_waiting(first, jobs) {
+                self.accept(job);
             }
-            let may_accept = self.sent.len() < MAX_JOBS || self.connection.alarm.is_some();
-            tokio::select! {
-                // Take all waiting jobs first, so that one write carries them.
-                biased;
-                job = jobs.next(), if may_accept => match job {
-                    Some(job) => self.accept(job),
-                    // The queue has closed, but its last jobs may still wait for their confirms.
-                    None => return self.drain().await,
-                },
-                frame = self.connection.receive() => self.handle(frame?)?,
-                () = &mut timer => {
-                    let now = Instant::now();
-                    if self.deadline() <= now {
-                        return if self.sent.is_empty() { Ok(()) } else { Err(late()) };
-                    }
-                    if self.beat_at <= now {
-                        self.connection.beat();
-                        self.beat_at = now + self.connection.beat_every;
-                    }
-                }
-            }
-        }
-    }
-
-    async fn drain(&mut self) -> Result<(), String> {
-        while self.sent.values().any(|sent| sent.job.is_awaited()) {
-            let frame = before(self.deadline(), self.connection.receive()).await?;
-            self.handle(frame)?;
+            let confirms = self.publish(jobs).await?;
+            self.judge(confirms)?;
+            next = self.next_job(jobs).await?;
         }
         Ok(())
     }
 
-    /// Returns when the connection ends, unless something happens before.
-    fn deadline(&self) -> Instant {
-        match self.sent.first_key_value() {
-            Some(_) if self.connection.alarm.is_some() => self.heard_at + SILENCE,
-            Some((_, oldest)) => oldest.job.deadline,
-            None => self.used_at + IDLE,
-        }
-    }
-
+    /// Adds a job to the batch, unless its result is already known. During an alarm, it always is.
     fn accept(&mut self, mut job: Job) {
         self.used_at = Instant::now();
-        if !job.is_awaited() {
-            return;
-        }
         let mut unclaimed = self.unclaimed.iter();
         if let Some(index) = unclaimed.position(|message| *message == job.message) {
             self.unclaimed.remove(index);
-            return job.finish(Ok(()));
+            job.finish(Ok(()));
+        } else if let Some(alarm) = &self.alarm {
+            job.finish(Err(alarm.clone()));
+        } else {
+            self.batch.push(job);
         }
-        if let Some(alarm) = &self.connection.alarm {
-            return job.finish(Err(alarm.clone()));
-        }
-        let mut abandoned = self.sent.values_mut().filter(|sent| !sent.job.is_awaited());
-        if let Some(earlier) = abandoned.find(|sent| sent.job.message == job.message) {
-            earlier.job = job;
-            return;
-        }
-
-        let frames = frames::publish(self.address, &job.message, self.connection.frame_bytes);
-        self.connection.send(&frames);
-        self.last_tag += 1;
-        let returned = None;
-        self.sent.insert(self.last_tag, Sent { job, returned });
     }
 
-    fn handle(&mut self, frame: Frame) -> Result<(), String> {
-        self.heard_at = Instant::now();
-        let mut bodies = self.sent.values().map(|sent| &sent.job.message.body);
-        match (frame, &mut self.returning) {
-            (Frame::Heartbeat, _) => {}
-            (Frame::Blocked(_), _) => {
-                let alarm = self.connection.alarm.clone().unwrap_or_default();
-                self.fail_callers(&alarm);
-            }
-            (Frame::Unblocked, _) => {
-                self.used_at = self.heard_at;
-                for sent in self.sent.values_mut() {
-                    sent.job.deadline = self.heard_at + TIMEOUT;
+    /// Sends the batch, and waits for all its confirms. An alarm suspends the deadline, so only the
+    /// end of the broker's heartbeats ends a blocked connection.
+    async fn publish(&mut self, jobs: &mut Jobs) -> Result<Vec<Confirmation>, String> {
+        let messages: Vec<_> = self.batch.iter().map(|job| job.message.clone()).collect();
+        let mut confirms = pin!(connection::publish(
+            self.channel.clone(),
+            self.address,
+            messages
+        ));
+        let mut deadline = Instant::now() + TIMEOUT;
+        loop {
+            let is_blocked = self.alarm.is_some();
+            tokio::select! {
+                biased;
+                confirms = &mut confirms => {
+                    return confirms.map_err(|error| describe(self.dialer, &error));
                 }
+                Some(event) = self.events.next() => {
+                    self.handle(event)?;
+                    if is_blocked {
+                        deadline = Instant::now() + TIMEOUT;
+                    }
+                }
+                Some(job) = jobs.next(), if is_blocked => self.accept(job),
+                () = sleep_until(deadline), if !is_blocked => return Err(late()),
             }
-            (
-                Frame::Confirm {
-                    is_ack,
-                    tag,
-                    is_multiple,
-                },
-                None,
-            ) if tag <= self.last_tag => self.confirm(is_ack, tag, is_multiple),
-            (Frame::Return(reason), None) => {
-                let reason = self.dialer.quote(&reason);
-                self.returning = Some(Returning {
-                    why: format!(
-                        "the message reaches no queue ({reason}); bind a queue to the exchange \
-                         and the routing key"
-                    ),
-                    body_bytes: None,
-                    body: Vec::new(),
-                });
-            }
-            // Only a body of a size that we have sent is collected.
-            (Frame::Header(bytes), Some(returning))
-                if returning.body_bytes.is_none()
-                    && bodies.any(|body| body.len() as u64 == bytes) =>
-            {
-                returning.body_bytes = Some(bytes);
-                return self.mark_returned();
-            }
-            (Frame::Body(part), Some(returning)) if returning.body_bytes.is_some() => {
-                returning.body.extend(part);
-                return self.mark_returned();
-            }
-            (other, _) => return Err(self.connection.unexpected(&other)),
         }
+    }
+
+    /// Gives each job of the batch its result. Fails if the broker has returned an unknown message,
+    /// because any of the confirms could then belong to a lost one.
+    fn judge(&mut self, confirms: Vec<Confirmation>) -> Result<(), String> {
+        let acks: Vec<_> = confirms.iter().map(Confirmation::is_ack).collect();
+        let mut returns = Vec::new();
+        for returned in confirms.into_iter().filter_map(Confirmation::take_message) {
+            let reason = self.dialer.quote(returned.reply_text.as_str().as_bytes());
+            let why = format!(
+                "the message reaches no queue ({reason}); bind a queue to the exchange and the \
+                 routing key"
+            );
+            let body = returned.delivery.data;
+            if !self.batch.iter().any(|job| job.message.body == body) {
+                return Err(why);
+            }
+            returns.push((body, why));
+        }
+
+        for (mut job, is_ack) in self.batch.drain(..).zip(acks) {
+            if let Some((_, why)) = returns.iter().find(|(body, _)| job.message.body == *body) {
+                job.finish(Err(why.clone()));
+            } else if !is_ack {
+                let why = "the broker rejects the message (basic.nack); a queue may be full";
+                job.finish_with(Err(PublishError::Partial(why.to_owned())));
+            } else if job.is_awaited() {
+                job.finish(Ok(()));
+            } else {
+                self.unclaimed.truncate(MAX_JOBS - 1);
+                self.unclaimed.push_front(job.message);
+            }
+        }
+        // The callers that have left need time to come back for their confirms.
+        self.used_at = Instant::now();
         Ok(())
     }
 
-    fn confirm(&mut self, is_ack: bool, tag: u64, is_multiple: bool) {
-        let tags = match (is_multiple, tag) {
-            (true, 0) => 0..=self.last_tag,
-            (true, _) => 0..=tag,
-            (false, _) => tag..=tag,
-        };
-        for (_, mut sent) in self.sent.extract_if(tags, |_, _| true) {
-            if let Some(why) = sent.returned {
-                sent.job.finish(Err(why));
-            } else if !is_ack {
-                let why = "the broker rejects the message (basic.nack); a queue may be full";
-                sent.job.finish(Err(why.to_owned()));
-            } else if sent.job.is_awaited() {
-                sent.job.finish(Ok(()));
-            } else {
-                self.unclaimed.truncate(MAX_JOBS - 1);
-                self.unclaimed.push_front(sent.job.message);
+    /// Waits for a job. Returns `None` if the connection is idle.
+    async fn next_job(&mut self, jobs: &mut Jobs) -> Result<Option<Job>, String> {
+        loop {
+            tokio::select! {
+                biased;
+                Some(event) = self.events.next() => self.handle(event)?,
+                job = jobs.next() => return Ok(job),
+                () = sleep_until(self.used_at + IDLE) => return Ok(None),
             }
         }
     }
 
-    /// If the returned body is complete, marks each message with that body. Fails if there is none,
-    /// because any of the next confirms could then belong to a lost message.
-    fn mark_returned(&mut self) -> Result<(), String> {
-        let is_complete = |part: &mut Returning| part.body_bytes <= Some(part.body.len() as u64);
-        let Some(returned) = self.returning.take_if(is_complete) else {
-            return Ok(());
-        };
-        let mut is_known = false;
-        for sent in self.sent.values_mut() {
-            if sent.job.message.body == returned.body {
-                sent.returned = Some(returned.why.clone());
-                is_known = true;
+    fn handle(&mut self, event: Event) -> Result<(), String> {
+        match event {
+            Event::ConnectionBlocked(reason) => {
+                let reason = self.dialer.quote(reason.as_bytes());
+                let alarm = format!("the broker blocks its publishers: {reason}");
+                fail(&mut self.batch, &alarm);
+                self.alarm = Some(alarm);
             }
+            Event::ConnectionUnblocked => self.alarm = None,
+            // The channel of a refused declaration reports its end too, but is not in use.
+            Event::Error(error)
+                if !self.channel.status().connected()
+                    || !self.connection.amqp.status().connected() =>
+            {
+                return Err(describe(self.dialer, &error));
+            }
+            _ => {}
         }
-        if is_known { Ok(()) } else { Err(returned.why) }
+        Ok(())
     }
+}
 
-    fn fail_callers(&mut self, why: &str) {
-        for sent in self.sent.values_mut() {
-            sent.job.finish(Err(why.to_owned()));
-        }
+/// Returns `first`, and the jobs that are already in the queue.
+fn with_waiting(first: Job, jobs: &mut Jobs) -> Vec<Job> {
+    let waiting = std::iter::from_fn(|| jobs.waiting());
+    let all = std::iter::once(first).chain(waiting);
+    all.take(MAX_JOBS).collect()
+}
+
+fn fail(jobs: &mut [Job], why: &str) {
+    for job in jobs {
+        job.finish(Err(why.to_owned()));
     }
 }

@@ -1,231 +1,202 @@
-//! A connection to an AMQP broker: its handshake, its one channel, and its exchange.
+//! A connection to an AMQP broker through lapin: its login, its exchange, and its errors in words.
 
-use std::future::poll_fn;
 use std::io;
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use api::broker::AmqpAddress;
-use bytes::{Buf, BytesMut};
-use client::Stream;
-use tokio::io::{AsyncReadExt, AsyncWrite};
+use api::broker::{AmqpAddress, Message};
+use futures_util::future::try_join_all;
+use lapin::options::{BasicPublishOptions, ConfirmSelectOptions, ExchangeDeclareOptions};
+use lapin::protocol::constants::REPLY_SUCCESS;
+use lapin::protocol::{AMQPErrorKind, AMQPHardError, AMQPSoftError};
+use lapin::types::{AMQPValue, FieldTable};
+use lapin::uri::AMQPUri;
+use lapin::{
+    AsyncTcpStream, BasicProperties, Channel, Confirmation, ConnectionProperties, ErrorKind,
+    ExchangeKind,
+};
 use tokio::time::timeout;
 
-use super::frames::{self, Frame, Id, MAX_FRAME_BYTES, MIN_FRAME_BYTES, method};
+use super::socket::{self, Lender};
 use crate::dial::{Dialer, lost};
-use crate::wire::{Builder, Malformed};
 
-/// The longest heartbeat timeout that we agree to. Each side sends two heartbeats in this time.
-pub(super) const HEARTBEAT_S: u16 = 30;
+/// The longest heartbeat timeout that we agree to. lapin gives up after twice this much silence.
+const HEARTBEAT_S: u16 = 30;
+
+/// The largest frame that we agree to. It is RabbitMQ's default.
+const MAX_FRAME_BYTES: u32 = 128 << 10;
 
 /// How long the broker gets to confirm that the connection closes. It is a guess.
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
-const READ_BYTES: usize = 16 << 10;
+/// The delivery mode of a message that survives a restart of the broker.
+const PERSISTENT: u8 = 2;
 
-// Reply codes.
-const SUCCESS: u16 = 200;
-const NOT_FOUND: u16 = 404;
-
-/// A connection that has logged in to its virtual host.
-pub(super) struct Connection<'a> {
-    dialer: &'a Dialer,
-    stream: Box<dyn Stream>,
-    input: BytesMut,
-    output: BytesMut,
-    /// The agreed maximum size of a frame.
-    pub frame_bytes: u32,
-    /// The time between two of our heartbeats.
-    pub beat_every: Duration,
-    /// The error for callers while the broker does not read, because it lacks memory or disk space.
-    pub alarm: Option<String>,
+/// A connection that has logged in to its virtual host. Dropping it ends its socket and its thread.
+pub(super) struct Connection {
+    pub amqp: lapin::Connection,
+    _lender: Lender,
 }
 
-impl<'a> Connection<'a> {
-    pub async fn open(dialer: &'a Dialer, address: &AmqpAddress) -> Result<Self, String> {
-        let mut connection = Self {
-            dialer,
-            stream: dialer.dial(&address.broker).await?,
-            input: BytesMut::new(),
-            output: frames::PROTOCOL_HEADER.into(),
-            frame_bytes: MAX_FRAME_BYTES,
-            beat_every: Duration::from_secs(HEARTBEAT_S.into()) / 2,
-            alarm: None,
+impl Connection {
+    pub async fn open(dialer: &Dialer, address: &AmqpAddress) -> Result<Self, String> {
+        // The default user is `guest`. The host is not used, because lapin gets an open stream.
+        let mut uri = AMQPUri {
+            vhost: address.vhost.clone(),
+            ..AMQPUri::default()
         };
-        connection.log_in().await?;
-        let vhost = Builder::default().short(&address.vhost).short("").u8(0);
-        let open = method(frames::OPEN, vhost);
-        connection.call(&open, frames::OPEN_OK).await?;
-        Ok(connection)
+        if let Some(login) = &dialer.broker.login {
+            uri.authority.userinfo.username.clone_from(&login.user);
+            uri.authority.userinfo.password.clone_from(&login.password);
+        }
+        uri.query.heartbeat = Some(HEARTBEAT_S);
+        uri.query.frame_max = Some(MAX_FRAME_BYTES);
+        let properties = ConnectionProperties::default()
+            .with_client_property("product".into(), "kvfs".into())
+            .with_client_property("version".into(), env!("CARGO_PKG_VERSION").into());
+
+        let (lender, socket) = socket::lend(dialer.dial(&address.broker).await?);
+        let opened = lapin::Connection::connector(
+            uri,
+            socket::runtime(),
+            async move |_, _| Ok(AsyncTcpStream::Plain(socket.clone())),
+            properties,
+        );
+        match opened.await {
+            Ok(amqp) => Ok(Self {
+                amqp,
+                _lender: lender,
+            }),
+            Err(error) => Err(match refusal(&error) {
+                Some((AMQPSoftError::ACCESSREFUSED, reason)) => {
+                    let reason = dialer.quote(reason.as_bytes());
+                    format!("the broker refuses the login: {reason}")
+                }
+                _ => describe(dialer, &error),
+            }),
+        }
     }
 
-    /// Opens the channel, creates the exchange if it is missing, and asks for confirms.
-    pub async fn prepare(&mut self, address: &AmqpAddress) -> Result<(), String> {
-        let open = method(frames::CHANNEL_OPEN, Builder::default().short(""));
-        self.call(&open, frames::CHANNEL_OPEN_OK).await?;
+    /// Creates the exchange if it is missing, and returns a channel that confirms its messages.
+    pub async fn prepare(&self, address: &AmqpAddress) -> lapin::Result<Channel> {
+        let mut channel = self.amqp.create_channel().await?;
 
         // Ask first, because a declaration that differs from an existing exchange is refused, and
         // because it needs a further permission. The default exchange always exists.
-        if !address.exchange.is_empty() {
-            self.send(&frames::declare(address, true));
-            match self.response().await? {
-                Frame::Other(frames::DECLARE_OK) => {}
-                Frame::Close {
-                    is_channel: true,
-                    code: NOT_FOUND,
-                    ..
-                } => {
-                    self.send(&method(frames::CHANNEL_CLOSE_OK, Builder::default()));
-                    self.call(&open, frames::CHANNEL_OPEN_OK).await?;
-                    let declare = frames::declare(address, false);
-                    self.call(&declare, frames::DECLARE_OK).await?;
-                }
-                other => return Err(self.unexpected(&other)),
+        if !address.exchange.is_empty()
+            && let Err(error) = declare(&channel, address, true).await
+        {
+            let is_missing = match refusal(&error) {
+                Some((AMQPSoftError::NOTFOUND, _)) => true,
+                // RabbitMQ 4.2.6 and 4.3.0 refuse even the question to a user who may only write.
+                // If the exchange is missing, the first message reveals that.
+                Some((AMQPSoftError::ACCESSREFUSED, _)) => false,
+                _ => return Err(error),
+            };
+            // A refusal closes its channel.
+            channel = self.amqp.create_channel().await?;
+            if is_missing {
+                declare(&channel, address, false).await?;
             }
         }
 
-        let confirm = method(frames::CONFIRM, Builder::default().u8(0));
-        self.call(&confirm, frames::CONFIRM_OK).await
+        let options = ConfirmSelectOptions::default();
+        channel.confirm_select(options).await?;
+        Ok(channel)
     }
 
     /// Says goodbye, because RabbitMQ logs a warning for a connection that just ends.
-    pub async fn close(mut self) {
-        let arguments = Builder::default().u16(SUCCESS).short("").u32(0);
-        let close = method(frames::CLOSE, arguments);
+    pub async fn close(&self) {
         // The connection ends in any case.
-        drop(timeout(CLOSE_WITHIN, self.call(&close, frames::CLOSE_OK)).await);
-    }
-
-    /// Queues frames, which [`Self::receive`] writes.
-    pub fn send(&mut self, frames: &[u8]) {
-        self.output.extend_from_slice(frames);
-    }
-
-    /// Queues a heartbeat, unless other frames still wait.
-    pub fn beat(&mut self) {
-        if self.output.is_empty() {
-            self.send(&frames::frame(frames::HEARTBEAT, 0, &[]));
-        }
-    }
-
-    /// Waits for the next frame, and writes the queued frames meanwhile. So a broker that does not
-    /// read can still be heard. It is safe to cancel.
-    pub async fn receive(&mut self) -> Result<Frame, String> {
-        loop {
-            if let Some(frame) = Frame::take(&mut self.input).map_err(not_amqp)? {
-                if let Frame::Blocked(reason) = &frame {
-                    let reason = self.dialer.quote(reason);
-                    self.alarm = Some(format!("the broker blocks its publishers: {reason}"));
-                } else if frame == Frame::Unblocked {
-                    self.alarm = None;
-                }
-                return Ok(frame);
-            }
-            let read = poll_fn(|context| self.poll_transfer(context)).await;
-            read.map_err(|error| lost(&error))?;
-        }
-    }
-
-    /// Returns the error for a frame that does not belong at this place.
-    pub fn unexpected(&self, frame: &Frame) -> String {
-        match frame {
-            Frame::Close {
-                is_channel, reason, ..
-            } => {
-                let closed = if *is_channel { "channel" } else { "connection" };
-                let reason = self.dialer.quote(reason);
-                format!("the broker closes the {closed}: {reason}")
-            }
-            _ => "the broker sends an AMQP frame that a publisher does not expect".to_owned(),
-        }
-    }
-
-    async fn log_in(&mut self) -> Result<(), String> {
-        let mechanisms = match self.response().await? {
-            Frame::Start(mechanisms) => mechanisms,
-            other => return Err(self.unexpected(&other)),
-        };
-        let mut names = mechanisms.split(|byte| *byte == b' ');
-        if !names.any(|name| name == b"PLAIN") {
-            let offered = self.dialer.quote(&mechanisms);
-            return Err(format!(
-                "the broker does not offer the SASL mechanism PLAIN; it offers {offered}"
-            ));
-        }
-        self.send(&match &self.dialer.broker.login {
-            Some(login) => frames::start_ok(&login.user, &login.password),
-            None => frames::start_ok("guest", "guest"),
-        });
-
-        let (frame_bytes, heartbeat_s) = match self.response().await? {
-            Frame::Tune {
-                frame_bytes: frame_bytes @ (0 | MIN_FRAME_BYTES..),
-                heartbeat_s,
-            } => (frame_bytes, heartbeat_s),
-            Frame::Close { reason, .. } => {
-                let reason = self.dialer.quote(&reason);
-                return Err(format!("the broker refuses the login: {reason}"));
-            }
-            other => return Err(self.unexpected(&other)),
-        };
-        if frame_bytes != 0 {
-            self.frame_bytes = frame_bytes.min(MAX_FRAME_BYTES);
-        }
-        let heartbeat_s = match heartbeat_s {
-            0 => HEARTBEAT_S,
-            proposed => proposed.min(HEARTBEAT_S),
-        };
-        self.beat_every = Duration::from_secs(heartbeat_s.into()) / 2;
-        let channels = 1;
-        let limits = Builder::default().u16(channels).u32(self.frame_bytes);
-        self.send(&method(frames::TUNE_OK, limits.u16(heartbeat_s)));
-        Ok(())
-    }
-
-    async fn call(&mut self, request: &[u8], expected: Id) -> Result<(), String> {
-        self.send(request);
-        match self.response().await? {
-            Frame::Other(id) if id == expected => Ok(()),
-            other => Err(self.unexpected(&other)),
-        }
-    }
-
-    /// Like [`Self::receive`], but skips the frames that can come at any time.
-    async fn response(&mut self) -> Result<Frame, String> {
-        loop {
-            match self.receive().await? {
-                Frame::Heartbeat | Frame::Blocked(_) | Frame::Unblocked => {}
-                frame => return Ok(frame),
-            }
-        }
-    }
-
-    /// Writes as much as possible, and is ready when more input has arrived.
-    fn poll_transfer(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let written = self.poll_write(context);
-        // Read even after a failed write, because the broker may have sent its reason.
-        self.input.reserve(READ_BYTES);
-        let read = pin!(self.stream.read_buf(&mut self.input)).poll(context);
-        match (read, written) {
-            (Poll::Ready(Ok(0)), _) => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
-            (Poll::Ready(read), _) => Poll::Ready(read.map(drop)),
-            (Poll::Pending, Poll::Ready(Err(error))) => Poll::Ready(Err(error)),
-            (Poll::Pending, _) => Poll::Pending,
-        }
-    }
-
-    fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while !self.output.is_empty() {
-            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.output))? {
-                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                written => self.output.advance(written),
-            }
-        }
-        Pin::new(&mut self.stream).poll_flush(context)
+        drop(timeout(CLOSE_WITHIN, self.amqp.close(REPLY_SUCCESS, "".into())).await);
     }
 }
 
-fn not_amqp(_: Malformed) -> String {
-    "the response is not in AMQP 0-9-1; check the port, and whether it expects TLS".to_owned()
+/// Publishes messages with the properties that MinIO sends, and returns a confirm for each.
+pub(super) async fn publish(
+    channel: Channel,
+    address: &AmqpAddress,
+    messages: Vec<Message>,
+) -> lapin::Result<Vec<Confirmation>> {
+    let publish = |message: Message| publish_one(&channel, address, message);
+    try_join_all(messages.into_iter().map(publish)).await
+}
+
+/// Returns an error of lapin as a clause that is safe to show.
+pub(super) fn describe(dialer: &Dialer, error: &lapin::Error) -> String {
+    const NOT_AMQP: &str =
+        "the response is not in AMQP 0-9-1; check the port, and whether it expects TLS";
+    match error.kind() {
+        // This is how lapin reports the end of the stream.
+        ErrorKind::IOError(error) if error.kind() == io::ErrorKind::ConnectionAborted => {
+            lost(&io::ErrorKind::UnexpectedEof.into())
+        }
+        ErrorKind::IOError(error) => lost(error),
+        ErrorKind::MissingHeartbeatError => "the broker has stopped its heartbeats".to_owned(),
+        ErrorKind::ParsingError(_) | ErrorKind::InvalidProtocolVersion(_) => NOT_AMQP.to_owned(),
+        ErrorKind::ProtocolError(error) => {
+            let reason = dialer.quote(error.get_message().as_str().as_bytes());
+            match error.kind() {
+                AMQPErrorKind::Hard(AMQPHardError::FRAMEERROR) => format!("{NOT_AMQP} ({reason})"),
+                AMQPErrorKind::Hard(_) => format!("the broker closes the connection: {reason}"),
+                AMQPErrorKind::Soft(_) => format!("the broker closes the channel: {reason}"),
+            }
+        }
+        _ => {
+            let reason = dialer.quote(error.to_string().as_bytes());
+            format!("the broker does what a publisher does not expect: {reason}")
+        }
+    }
+}
+
+/// Returns the code and the reason if the broker has refused a request.
+fn refusal(error: &lapin::Error) -> Option<(&AMQPSoftError, &str)> {
+    let ErrorKind::ProtocolError(error) = error.kind() else {
+        return None;
+    };
+    match error.kind() {
+        AMQPErrorKind::Soft(code) => Some((code, error.get_message().as_str())),
+        AMQPErrorKind::Hard(_) => None,
+    }
+}
+
+/// A passive declaration only asks whether the exchange exists.
+async fn declare(channel: &Channel, address: &AmqpAddress, is_passive: bool) -> lapin::Result<()> {
+    let options = ExchangeDeclareOptions {
+        passive: is_passive,
+        durable: address.is_durable,
+        auto_delete: address.is_auto_deleted,
+        internal: address.is_internal,
+        nowait: false,
+    };
+    let name = address.exchange.as_str().into();
+    let kind = ExchangeKind::Custom(address.exchange_type.clone());
+    let declared = channel.exchange_declare(name, kind, options, FieldTable::default());
+    declared.await
+}
+
+async fn publish_one(
+    channel: &Channel,
+    address: &AmqpAddress,
+    message: Message,
+) -> lapin::Result<Confirmation> {
+    let mut headers = FieldTable::default();
+    for (name, value) in [
+        ("minio-bucket", message.bucket),
+        ("minio-event", message.event_name),
+    ] {
+        headers.insert(name.into(), AMQPValue::LongString(value.into()));
+    }
+    let properties = BasicProperties::default()
+        .with_content_type("application/json".into())
+        .with_headers(headers)
+        .with_delivery_mode(PERSISTENT);
+    let options = BasicPublishOptions {
+        mandatory: address.is_mandatory,
+        immediate: false,
+    };
+
+    let exchange = address.exchange.as_str().into();
+    let routing_key = address.routing_key.as_str().into();
+    let written = channel.basic_publish(exchange, routing_key, options, &message.body, properties);
+    written.await?.await
 }

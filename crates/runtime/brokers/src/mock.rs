@@ -39,7 +39,7 @@ impl Connector for Network {
 
 /// The clients, one target, and the connections that the clients have opened.
 pub struct Rig {
-    brokers: Arc<Brokers>,
+    pub brokers: Arc<Brokers>,
     pub broker: Broker,
     connections: mpsc::Receiver<(String, DuplexStream)>,
 }
@@ -72,7 +72,10 @@ impl Rig {
     pub fn publish_message(&self, message: Message) -> Call {
         let brokers = self.brokers.clone();
         let broker = self.broker.clone();
-        tokio::spawn(async move { brokers.publish("target", &broker, message).await })
+        tokio::spawn(async move {
+            let published = brokers.publish("target", &broker, message).await;
+            published.map_err(|error| error.to_string())
+        })
     }
 
     pub fn test(&self) -> Call {
@@ -114,6 +117,14 @@ pub async fn assert_fails(call: Call, expected: &str) {
 
 pub async fn assert_succeeds(call: Call) {
     assert_eq!(call.await.unwrap(), Ok(()));
+}
+
+/// Keeps the paused clock from advancing by itself, until the result is dropped. Tokio does not
+/// know the thread of an AMQP connection, and would skip to the next deadline while that works.
+pub fn hold_clock() -> std::sync::mpsc::Sender<()> {
+    let (held, released) = std::sync::mpsc::channel();
+    tokio::task::spawn_blocking(move || released.recv());
+    held
 }
 
 /// Lets all other tasks run until they wait.

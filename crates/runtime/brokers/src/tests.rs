@@ -12,7 +12,7 @@ use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 
 use crate::jobs::TIMEOUT;
-use crate::mock::{Rig, assert_fails};
+use crate::mock::{Rig, assert_fails, hold_clock};
 
 const PLAIN: [&str; 2] = ["kafka://b:1/t", "amqp://b:1?routing-key=k"];
 const SECURE: [&str; 2] = ["kafka+tls://b:1/t", "amqps://b:1?routing-key=k"];
@@ -67,6 +67,7 @@ async fn a_refused_connection_names_its_address() {
 
 #[tokio::test(start_paused = true)]
 async fn garbage_and_huge_lengths_fail_at_once() {
+    let _held = hold_clock();
     for url in PLAIN {
         for garbage in [
             &b"HTTP/1.1 400 Bad Request\r\n\r\n"[..],
@@ -114,6 +115,7 @@ async fn a_port_that_closes_during_the_handshake_may_not_expect_tls() {
 
 #[tokio::test(start_paused = true)]
 async fn the_certificate_is_checked_and_a_targets_own_ca_replaces_the_usual_one() {
+    let _held = hold_clock();
     let (good, server) = authority("b");
     let (other, misnamed) = authority("elsewhere");
     #[rustfmt::skip]

@@ -1,42 +1,35 @@
-//! The requests and responses of Kafka that a producer needs. Kafka 2.1 and later know them all.
+//! What the producer asks Kafka, and what the responses mean.
 //!
 //! Source: "Kafka protocol guide", and "Message format" in the documentation of Apache Kafka.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use api::broker::{HostPort, Message};
-use domain::Crc32c;
+use bytes::Bytes;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{
+    MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse, TopicName,
+};
+use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::records::{
+    Compression, NO_PARTITION_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, Record,
+    RecordBatchEncoder, RecordEncodeOptions, TimestampType,
+};
 
-use crate::wire::{Builder, Fields, Malformed};
+use super::protocol::{Malformed, not_encoded};
 
 /// How long the leader may wait for its replicas. It is below our own deadline, so that the
 /// leader's reason arrives in time.
-const REPLICATE_WITHIN_MS: u32 = 8_000;
+pub(super) const REPLICATE_WITHIN: Duration = Duration::from_secs(8);
 
 /// Maximum number of brokers in a cluster, which also limits the connections of a target.
-const MAX_BROKERS: u32 = 4096;
-
-/// A kind of request, in the version that we send.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Api {
-    pub key: u16,
-    pub version: u16,
-}
-
-pub(super) const PRODUCE: Api = Api { key: 0, version: 7 };
-pub(super) const METADATA: Api = Api { key: 3, version: 7 };
-pub(super) const SASL_HANDSHAKE: Api = Api {
-    key: 17,
-    version: 1,
-};
-pub(super) const SASL_AUTHENTICATE: Api = Api {
-    key: 36,
-    version: 0,
-};
+const MAX_BROKERS: usize = 4096;
 
 /// An error code of Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Code(pub u16);
+pub(super) struct Code(pub i16);
 
 impl Code {
     pub const NONE: Self = Self(0);
@@ -69,12 +62,12 @@ impl Code {
             32 => ("the broker refuses the time of the message", "INVALID_TIMESTAMP"),
             33 => ("the broker does not offer the SASL mechanism", "UNSUPPORTED_SASL_MECHANISM"),
             34 => ("the broker expects no login on this port", "ILLEGAL_SASL_STATE"),
-            35 => ("the broker is older than Kafka 2.1", "UNSUPPORTED_VERSION"),
+            35 => ("the broker refuses the version of the request", "UNSUPPORTED_VERSION"),
             38 => ("too few brokers run to create the topic", "INVALID_REPLICATION_FACTOR"),
             56 => ("a disk of the broker has failed", "KAFKA_STORAGE_ERROR"),
             58 => ("the broker refuses the login", "SASL_AUTHENTICATION_FAILED"),
             87 => ("the broker refuses the message", "INVALID_RECORD"),
-            other => return format!("the broker responds with Kafka's error {}", other as i16),
+            other => return format!("the broker responds with Kafka's error {other}"),
         };
         format!("{meaning} ({name})")
     }
@@ -86,67 +79,48 @@ pub(super) struct Metadata {
     /// The error of the topic. Without one, there is at least one partition.
     pub code: Code,
     /// The brokers that are up, by their id.
-    pub brokers: BTreeMap<u32, HostPort>,
+    pub brokers: BTreeMap<i32, HostPort>,
     /// The id of the leader of each partition.
-    pub leaders: Vec<u32>,
-}
-
-/// Returns a request with its length and its header.
-pub(super) fn request(api: Api, correlation: u32, body: &[u8]) -> Vec<u8> {
-    let header = Builder::default().u16(api.key).u16(api.version);
-    let header = header.u32(correlation).string("kvfs").0;
-    let length = (header.len() + body.len()) as u32;
-    Builder::default().u32(length).raw(&header).raw(body).0
+    pub leaders: Vec<i32>,
 }
 
 /// With `may_create`, a broker that creates topics automatically creates a missing topic.
-pub(super) fn metadata_request(topic: &str, may_create: bool) -> Vec<u8> {
-    let topics = Builder::default().u32(1).string(topic);
-    topics.u8(may_create.into()).0
+pub(super) fn metadata_request(topic: &str, may_create: bool) -> MetadataRequest {
+    let topic = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
+    MetadataRequest::default()
+        .with_topics(Some(vec![topic]))
+        .with_allow_auto_topic_creation(may_create)
 }
 
-pub(super) fn parse_metadata(response: &[u8], topic: &str) -> Result<Metadata, Malformed> {
-    let mut fields = Fields(response);
-    let _throttle_ms = fields.u32()?;
-    let count = fields.u32()?;
-    if count > MAX_BROKERS {
+pub(super) fn read_metadata(
+    response: &MetadataResponse,
+    topic: &str,
+) -> Result<Metadata, Malformed> {
+    let [described] = response.topics.as_slice() else {
+        return Err(Malformed);
+    };
+    if described.name != Some(topic_name(topic)) || response.brokers.len() > MAX_BROKERS {
         return Err(Malformed);
     }
     let mut brokers = BTreeMap::new();
-    for _ in 0..count {
-        let id = fields.u32()?;
-        let host = String::from_utf8(fields.string()?.to_vec()).map_err(|_| Malformed)?;
-        let port = fields.u32()?.try_into().map_err(|_| Malformed)?;
-        let _rack = fields.string()?;
-        brokers.insert(id, HostPort { host, port });
+    for broker in &response.brokers {
+        let host = broker.host.as_str().to_owned();
+        let port = u16::try_from(broker.port).map_err(|_| Malformed)?;
+        brokers.insert(broker.node_id.0, HostPort { host, port });
     }
-    let _cluster = fields.string()?;
-    let _controller = fields.u32()?;
 
-    let topics = fields.u32()?;
-    let code = Code(fields.u16()?);
-    if topics != 1 || fields.string()? != topic.as_bytes() {
-        return Err(Malformed);
-    }
-    let _is_internal = fields.u8()?;
+    // The error of a partition can concern a mere replica. A missing leader has the id -1.
     let mut partitions = Vec::new();
-    for _ in 0..fields.u32()? {
-        // The error of a partition can concern a mere replica. A missing leader has the id -1.
-        let _code = fields.u16()?;
-        let index = fields.u32()?;
-        partitions.push((index, fields.u32()?));
-        let _epoch = fields.u32()?;
-        for _ in ["replicas", "in sync", "offline"] {
-            let count = fields.u32()? as usize;
-            fields.take(count.saturating_mul(4))?;
-        }
+    for partition in &described.partitions {
+        partitions.push((partition.partition_index, partition.leader_id.0));
     }
-
     partitions.sort_unstable();
     let has_gap = partitions.iter().zip(0..).any(|((at, _), nth)| *at != nth);
     if has_gap {
         return Err(Malformed);
     }
+
+    let code = Code(described.error_code);
     let is_being_created = code == Code::NONE && partitions.is_empty();
     Ok(Metadata {
         code: if is_being_created {
@@ -160,61 +134,70 @@ pub(super) fn parse_metadata(response: &[u8], topic: &str) -> Result<Metadata, M
 }
 
 /// Returns a request that all replicas in sync must acknowledge, with a batch for each partition.
-pub(super) fn produce_request(topic: &str, batches: &[(u32, Vec<u8>)]) -> Vec<u8> {
-    let no_transaction = u16::MAX;
-    let acks_all = u16::MAX;
-    let mut request = Builder::default().u16(no_transaction).u16(acks_all);
-    request = request.u32(REPLICATE_WITHIN_MS).u32(1).string(topic);
-    request = request.u32(batches.len() as u32);
-    for (partition, batch) in batches {
-        request = request.u32(*partition).long(batch);
-    }
-    request.0
+pub(super) fn produce_request(topic: &str, batches: Vec<(u32, Bytes)>) -> ProduceRequest {
+    let partitions = batches.into_iter().map(|(partition, batch)| {
+        PartitionProduceData::default()
+            .with_index(partition.cast_signed())
+            .with_records(Some(batch))
+    });
+    let topic = TopicProduceData::default()
+        .with_name(topic_name(topic))
+        .with_partition_data(partitions.collect());
+    let acks_all = -1;
+    ProduceRequest::default()
+        .with_acks(acks_all)
+        .with_timeout_ms(REPLICATE_WITHIN.as_millis() as i32)
+        .with_topic_data(vec![topic])
 }
 
 /// Returns the result of each partition.
-pub(super) fn parse_produce(
-    response: &[u8],
+pub(super) fn read_produce(
+    response: &ProduceResponse,
     topic: &str,
 ) -> Result<BTreeMap<u32, Code>, Malformed> {
-    let mut fields = Fields(response);
-    if fields.u32()? != 1 || fields.string()? != topic.as_bytes() {
+    let [results] = response.responses.as_slice() else {
+        return Err(Malformed);
+    };
+    if results.name.0.as_str() != topic {
         return Err(Malformed);
     }
     let mut codes = BTreeMap::new();
-    for _ in 0..fields.u32()? {
-        let partition = fields.u32()?;
-        codes.insert(partition, Code(fields.u16()?));
-        let _offsets_and_time = fields.take(24)?;
+    for result in &results.partition_responses {
+        codes.insert(result.index.cast_unsigned(), Code(result.error_code));
     }
     Ok(codes)
 }
 
 /// Returns a record batch of version 2, without compression. It needs at least one message.
-pub(super) fn record_batch(messages: &[&Message], now_ms: u64) -> Vec<u8> {
-    let count = messages.len() as u32;
-    let attributes = 0;
-    let no_producer_epoch_or_sequence = [0xff; 14];
-    let mut batch = Builder::default().u16(attributes).u32(count - 1);
-    batch = batch.u64(now_ms).u64(now_ms);
-    batch = batch.raw(&no_producer_epoch_or_sequence).u32(count);
-    for (offset, message) in messages.iter().enumerate() {
-        let key = record_key(message);
-        let attributes_and_time = [0, 0];
-        let no_headers = 0;
-        let mut record = varint(Builder::default().raw(&attributes_and_time), offset);
-        record = varint(record, key.len()).raw(&key);
-        record = varint(record, message.body.len()).raw(&message.body);
-        record = varint(record, no_headers);
-        batch = varint(batch, record.0.len()).raw(&record.0);
+pub(super) fn record_batch(messages: &[&Message], now_ms: u64) -> Result<Bytes, String> {
+    let mut records = Vec::new();
+    for (offset, message) in (0_i32..).zip(messages) {
+        records.push(Record {
+            transactional: false,
+            control: false,
+            delete_horizon: false,
+            partition_leader_epoch: NO_PARTITION_LEADER_EPOCH,
+            producer_id: NO_PRODUCER_ID,
+            producer_epoch: NO_PRODUCER_EPOCH,
+            timestamp_type: TimestampType::Creation,
+            offset: i64::from(offset),
+            // The library starts another batch unless the sequence grows with the offset, and Kafka
+            // accepts only one. The batch stores only the sequence of its first record.
+            sequence: NO_SEQUENCE + offset,
+            timestamp: now_ms.cast_signed(),
+            key: Some(Bytes::from(record_key(message))),
+            value: Some(message.body.clone()),
+            headers: Default::default(),
+        });
     }
 
-    let no_leader_epoch = u32::MAX;
-    let version = 2;
-    let header = Builder::default().u32(no_leader_epoch).u8(version);
-    let checked = header.u32(Crc32c::of(&batch.0).0).raw(&batch.0);
-    let first_offset = 0;
-    Builder::default().u64(first_offset).long(&checked.0).0
+    let options = RecordEncodeOptions {
+        version: 2,
+        compression: Compression::None,
+    };
+    let mut batch = Vec::<u8>::new();
+    RecordBatchEncoder::encode(&mut batch, &records, &options).map_err(not_encoded)?;
+    Ok(Bytes::from(batch))
 }
 
 /// Returns `BUCKET/KEY`, not escaped.
@@ -231,12 +214,6 @@ pub(super) fn partition_of(key: &[u8], partitions: usize) -> u32 {
     hash.cast_signed().unsigned_abs() % partitions as u32
 }
 
-/// Appends a number in the zigzag encoding, which doubles a number that is not negative.
-fn varint(mut out: Builder, number: usize) -> Builder {
-    let mut rest = number << 1;
-    while rest >= 0x80 {
-        out = out.u8(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.u8(rest as u8)
+fn topic_name(topic: &str) -> TopicName {
+    TopicName(StrBytes::from_string(topic.to_owned()))
 }

@@ -15,8 +15,9 @@ pub(super) static KIND: Kind = Kind {
         "topic", "sasl", "sasl_username", "sasl_password", "sasl_mechanism", "tls",
         "tls_skip_verify", "client_tls_cert", "client_tls_key",
     ],
-    // `tls_client_auth` describes the broker, and means nothing to a client. The names with
-    // `producer_` are other spellings in variables.
+    // `tls_client_auth` describes the broker, and means nothing to a client. `version` tells MinIO
+    // which versions of the protocol to use, while kvfs negotiates them with each broker. The names
+    // with `producer_` are other spellings in variables.
     ignored: &[
         "tls_client_auth", "version", "batch_size", "batch_commit_timeout", "compression_codec",
         "compression_level", "producer_compression_codec", "producer_compression_level",

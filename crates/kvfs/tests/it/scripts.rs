@@ -64,6 +64,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "installed_wheel.py",
     "internal_provider.py",
     "interrupted_phases.py",
+    "kafka_faults.py",
     "limits.py",
     "minio_actions.py",
     "minio_cluster.py",

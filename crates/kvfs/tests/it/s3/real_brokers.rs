@@ -37,8 +37,32 @@ fn kafka_refusals_are_explained_soak() {
 
 #[test]
 #[ignore = "soak test"]
+fn kafka_cluster_gets_events_despite_old_versions_quotas_and_lost_brokers_soak() {
+    Broker::Kafka.test(&[], "kafka_faults.py");
+}
+
+#[test]
+#[ignore = "soak test"]
 fn rabbitmq_refusals_are_explained_soak() {
     Broker::RabbitMq.test(&[], "broker_refusals.py");
+}
+
+#[test]
+#[ignore = "soak test"]
+fn rabbitmq_with_a_full_queue_gets_few_repeats_soak() {
+    Broker::RabbitMq.test(&[], "rabbitmq_full_queue.py");
+}
+
+#[test]
+#[ignore = "soak test"]
+fn rabbitmq_takes_events_from_a_user_who_may_only_write_soak() {
+    Broker::RabbitMq.test(&[], "rabbitmq_write_only.py");
+}
+
+#[test]
+#[ignore = "soak test"]
+fn rabbitmq_outages_leave_no_copies_or_threads_soak() {
+    Broker::RabbitMq.test(&[], "rabbitmq_outages.py");
 }
 
 #[test]

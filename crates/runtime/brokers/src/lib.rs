@@ -4,7 +4,8 @@
 //! [`Publisher::publish`] only queues a job for that task and waits for the result. So cancelling a
 //! call never leaves half a frame on a connection, and concurrent calls share their round trips.
 //!
-//! A task connects only for a job. It ends after 30 s without one, or when its target changes.
+//! A task connects only for a job, and closes its connections after 30 s without one. It ends when
+//! it has nothing more to remember, or when its target changes.
 
 mod amqp;
 mod dial;
@@ -14,7 +15,6 @@ mod kafka;
 mod mock;
 #[cfg(test)]
 mod tests;
-mod wire;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -3,6 +3,7 @@
 //! TLS runs inside of the tunnel, so the proxy sees no token. Requests without TLS are sent
 //! directly, and so are those to this machine.
 
+use std::error::Error;
 use std::io;
 use std::net::IpAddr;
 
@@ -47,14 +48,19 @@ impl Proxy {
         let destination = tcp::uri(address)?;
         let tunnel = Tunnel::new(tcp::uri(&self.address)?, tcp::connector());
         let tunnel = tunnel.with_headers(self.headers.clone());
-        match tunnel.oneshot(destination).await {
-            Ok(stream) => Ok(stream.into_inner()),
-            Err(error) => Err(io::Error::other(format!(
-                "the proxy {} opens no tunnel to {address}: {}",
-                self.address,
-                causes(&error)
-            ))),
-        }
+        let error = match tunnel.oneshot(destination).await {
+            Ok(stream) => return Ok(stream.into_inner()),
+            Err(error) => error,
+        };
+
+        // Only a failure of the connection has a source. The other errors are about the response.
+        let proxy = &self.address;
+        let failure = if error.source().is_some() {
+            format!("the connection to the proxy {proxy} failed")
+        } else {
+            format!("the proxy {proxy} opens no tunnel to {address}")
+        };
+        Err(io::Error::other(format!("{failure}: {}", causes(&error))))
     }
 
     fn parse(url: &str) -> Option<Self> {
@@ -185,5 +191,18 @@ mod tests {
             assert!(error.contains(expected), "{error}");
             assert!(!error.contains("sesame"), "{error}");
         }
+    }
+
+    // macOS does not respond on a port that is bound but does not listen.
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_proxy_that_is_down_is_not_mistaken_for_the_destination() {
+        let closed = tokio::net::TcpSocket::new_v4().unwrap();
+        closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = closed.local_addr().unwrap();
+        let proxy = Proxy::parse(&format!("ann:sesame@{address}")).unwrap();
+        let error = proxy.tunnel("a.test:443").await.unwrap_err().to_string();
+        let expected = format!("the connection to the proxy {address} failed: Connection refused");
+        assert!(error.starts_with(&expected), "{error}");
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use api::metadata::LookupResult;
 use domain::record::ObjectName;
-use platform::cache::{self, Cache, Weighter};
+use platform::cache::{self, UntrustedCache, Weighter};
 use platform::sync::Mutex;
 use tokio::time::Instant;
 
@@ -29,7 +29,7 @@ pub(crate) struct Lookups {
 
 #[derive(Debug)]
 struct Kept {
-    found: Cache<ObjectName, (LookupResult, Instant), ByReferences>,
+    found: UntrustedCache<ObjectName, (LookupResult, Instant), ByReferences>,
     /// When the expired responses were last removed.
     swept: Instant,
     /// Number of changes. A response is not cached if there was a change during the lookup.
@@ -43,7 +43,7 @@ pub(crate) struct Begun(u64);
 impl Lookups {
     pub fn new(time_to_live: Duration) -> Self {
         let kept = Kept {
-            found: cache::new(MAX_REFERENCES, ByReferences),
+            found: cache::untrusted(MAX_REFERENCES, ByReferences),
             swept: Instant::now(),
             changes: 0,
         };

@@ -31,6 +31,7 @@ pub mod header_case;
 mod heads;
 mod interim;
 pub mod key_files;
+pub mod library_runtime;
 pub mod log_queue;
 pub mod logging;
 pub mod metrics;

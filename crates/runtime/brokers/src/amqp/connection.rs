@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use api::broker::{AmqpAddress, Message};
+use bootstrap::library_runtime;
 use futures_util::future::try_join_all;
 use lapin::options::{BasicPublishOptions, ConfirmSelectOptions, ExchangeDeclareOptions};
 use lapin::protocol::constants::REPLY_SUCCESS;
@@ -16,7 +17,7 @@ use lapin::{
 };
 use tokio::time::timeout;
 
-use super::socket::{self, Lender};
+use super::socket::{self, Lender, Socket};
 use crate::dial::{Dialer, lost};
 
 /// The longest heartbeat timeout that we agree to. lapin gives up after twice this much silence.
@@ -57,7 +58,7 @@ impl Connection {
         let (lender, socket) = socket::lend(dialer.dial(&address.broker).await?);
         let opened = lapin::Connection::connector(
             uri,
-            socket::runtime(),
+            library_runtime::current::<Socket>(),
             async move |_, _| Ok(AsyncTcpStream::Plain(socket.clone())),
             properties,
         );

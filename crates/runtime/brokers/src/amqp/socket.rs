@@ -7,22 +7,17 @@
 //! lapin collects a returned message of any size. A broker only echoes what a publisher has sent,
 //! so the socket refuses to read much more than it has written.
 
-use std::io;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
-use std::time::{Duration, Instant};
+use std::{fmt, io};
 
-use async_rs::traits::Reactor;
-use async_rs::util::{DummyIO, RuntimeParts};
-use async_rs::{Runtime, Tokio};
 use client::Stream;
 use futures_io::{AsyncRead, AsyncWrite};
 use platform::sync::Mutex;
 use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 
-/// The most that a broker may send without being asked. It exceeds the returns of a whole batch.
+/// Maximum size of what a broker sends without being asked. The returns of a batch are smaller.
 pub(super) const MAX_UNASKED_BYTES: usize = 16 << 20;
 
 /// The owner of a stream that lapin uses.
@@ -38,16 +33,6 @@ struct Shared {
     reader: Waker,
     /// How many bytes may still be read.
     credit_bytes: usize,
-}
-
-/// Tokio's timers, with [`Socket`] as the type of connections. It opens no connection itself.
-#[derive(Clone, Debug)]
-pub(super) struct Timers(Tokio);
-
-/// Returns the current runtime, in the form with which lapin accepts a [`Socket`].
-pub(super) fn runtime() -> Runtime<RuntimeParts<Tokio, Timers>> {
-    let tokio = Tokio::current();
-    Runtime::new(RuntimeParts::new(tokio.clone(), Timers(tokio)))
 }
 
 /// Returns the owner of `stream`, and the end for lapin.
@@ -72,6 +57,12 @@ impl Shared {
     fn stream(&mut self) -> io::Result<Pin<&mut Box<dyn Stream>>> {
         let stream = self.stream.as_mut().map(Pin::new);
         stream.ok_or_else(|| io::ErrorKind::NotConnected.into())
+    }
+}
+
+impl fmt::Debug for Socket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Socket").finish_non_exhaustive()
     }
 }
 
@@ -119,35 +110,5 @@ impl AsyncWrite for Socket {
 
     fn poll_close(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.0.lock().stream()?.poll_shutdown(context)
-    }
-}
-
-impl Reactor for Timers {
-    type TcpStream = Socket;
-    type Sleep = <Tokio as Reactor>::Sleep;
-
-    fn sleep(&self, duration: Duration) -> Self::Sleep {
-        self.0.sleep(duration)
-    }
-
-    fn interval(
-        &self,
-        period: Duration,
-    ) -> impl futures_util::Stream<Item = Instant> + Send + 'static {
-        self.0.interval(period)
-    }
-
-    fn register<H>(
-        &self,
-        _: H,
-    ) -> io::Result<impl AsyncRead + AsyncWrite + Send + Unpin + 'static> {
-        Err::<DummyIO, io::Error>(io::ErrorKind::Unsupported.into())
-    }
-
-    fn tcp_connect_addr(
-        &self,
-        _: SocketAddr,
-    ) -> impl Future<Output = io::Result<Self::TcpStream>> + Send + 'static {
-        std::future::ready(Err(io::Error::from(io::ErrorKind::Unsupported)))
     }
 }

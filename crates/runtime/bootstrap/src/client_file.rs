@@ -75,6 +75,9 @@ impl ClientFile {
     /// Writes the file atomically, with mode 0600.
     pub fn write(&self, path: &Path) -> Result<()> {
         let text = self.to_text()?;
+        // Release 0.9.0 leaves this file if it is killed. Usually there is none.
+        std::fs::remove_file(path.with_extension("toml.new")).ok();
+
         let write = || -> Result<()> {
             let mut file = crate::temporary::beside(path)?;
             file.write_all(text.as_bytes())?;

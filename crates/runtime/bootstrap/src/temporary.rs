@@ -9,6 +9,7 @@ use std::fs::{self, DirEntry, File};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::time::Duration;
 
 use tempfile::NamedTempFile;
 
@@ -16,6 +17,10 @@ use crate::os;
 
 /// The end of each temporary name, as in `client.toml.Xq3v9A.kvfs-tmp`.
 const SUFFIX: &str = ".kvfs-tmp";
+
+/// The age below which an empty file may belong to a writer that is about to lock it. That takes
+/// microseconds, and the rest allows for the clock of a file server.
+const LOCKED_WITHIN: Duration = Duration::from_secs(3600);
 
 /// Creates a file with mode 0600 in the directory of `path`. Dropping the result removes the file.
 pub fn beside(path: &Path) -> io::Result<NamedTempFile> {
@@ -52,9 +57,9 @@ fn remove_if_left_over(entry: &DirEntry, prefix: &OsStr) -> io::Result<()> {
     if !name.starts_with(prefix.as_bytes()) || !name.ends_with(SUFFIX.as_bytes()) {
         return Ok(());
     }
-    // An empty file may belong to a writer that is about to lock it.
     let found = entry.metadata()?;
-    if !found.is_file() || found.len() == 0 {
+    let age = found.modified()?.elapsed().unwrap_or_default();
+    if !found.is_file() || found.len() == 0 && age < LOCKED_WITHIN {
         return Ok(());
     }
     // NFS locks only files that are open for writing.
@@ -83,8 +88,14 @@ mod tests {
             fs::write(file, "data")?;
         }
 
+        let old_and_empty = home.path().join("backup.aaaaaa.kvfs-tmp");
+        File::create(&old_and_empty)?.set_modified(std::time::UNIX_EPOCH)?;
+        let new_and_empty = home.path().join("backup.bbbbbb.kvfs-tmp");
+        File::create(&new_and_empty)?;
+
         let next = beside(&path)?;
-        assert!(!left_over.exists());
+        assert!(!left_over.exists() && !old_and_empty.exists());
+        assert!(new_and_empty.exists());
         assert!(running.path().exists());
         assert!(others.iter().all(|file| file.exists()));
         assert!(next.path().to_string_lossy().ends_with(SUFFIX));

@@ -208,6 +208,7 @@ impl Producer<'_> {
         }
 
         self.links.clear();
+        self.contacts.prefer_url();
         self.view = None;
         self.max_batch = MAX_JOBS;
         jobs.next_or_close(Instant::now() + REMEMBER_FOR).await

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::broker::{HostPort, KafkaAddress};
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::contacts::Contacts;
 use super::link::Link;
@@ -16,6 +16,10 @@ use crate::dial::Dialer;
 
 /// The next broker is asked as well if the previous one has not responded in this time.
 const NEXT_BROKER: Duration = Duration::from_millis(250);
+
+/// After this time, the error of one broker is reported even if others hang. It is below the
+/// caller's deadline, whose error would name no cause.
+const REPORT_AFTER: Duration = Duration::from_secs(8);
 
 /// In a test, each broker gets less time than the whole test, so that the error can name a broker
 /// that hangs.
@@ -32,7 +36,8 @@ pub(super) struct Cluster<'a> {
 }
 
 impl Cluster<'_> {
-    /// Returns the first response of a contact and who has sent it, or else the first error.
+    /// Returns the first response of a contact, and who has sent it. Otherwise, it returns the
+    /// first error of a broker of the URL, because the other contacts may have left the cluster.
     pub async fn metadata(
         self,
         contacts: &mut Contacts<'_>,
@@ -40,23 +45,35 @@ impl Cluster<'_> {
         may_create: bool,
     ) -> Result<(Metadata, HostPort), String> {
         let hosts = contacts.in_order().to_vec();
+        let of_url = &self.address.brokers;
+        let report_at = Instant::now() + REPORT_AFTER;
         let mut unasked = hosts.iter().enumerate();
         let mut attempts = FuturesUnordered::new();
-        let mut first_error = None;
+        let mut first_error: Option<String> = None;
         let (nth, link, metadata) = loop {
             if let Some((nth, host)) = unasked.next() {
                 // A link in a pause stays in place, so that a new one does not evade the quota.
                 let is_paused = links.get_mut(host).and_then(Link::pause_end).is_some();
                 let link = if is_paused { None } else { links.remove(host) };
+                // Any other host can turn out to belong to another cluster.
+                let may_create = may_create && of_url.contains(host);
                 attempts.push(async move { (nth, self.ask(host, link, may_create).await) });
             }
             match timeout(NEXT_BROKER, attempts.next()).await {
-                Ok(Some((nth, Ok((link, metadata))))) => break (nth, link, metadata),
-                Ok(Some((_, Err(error)))) => first_error = first_error.or(Some(error)),
-                Ok(None) => {
+                Ok(Some((nth, Ok((link, metadata))))) => {
+                    if contacts.accepts(&hosts[nth], &metadata) {
+                        break (nth, link, metadata);
+                    }
+                }
+                Ok(Some((nth, Err(error)))) => {
+                    if of_url.contains(&hosts[nth]) {
+                        first_error.get_or_insert(error);
+                    }
+                }
+                Err(_) if first_error.is_none() || Instant::now() < report_at => {}
+                Ok(None) | Err(_) => {
                     return Err(first_error.unwrap_or_else(|| "the target names no broker".into()));
                 }
-                Err(_) => {}
             }
         };
 

@@ -78,6 +78,8 @@ impl Code {
 pub(super) struct Metadata {
     /// The error of the topic. Without one, there is at least one partition.
     pub code: Code,
+    /// The id of the cluster, if the broker has one.
+    pub cluster_id: Option<StrBytes>,
     /// The brokers that are up, by their id.
     pub brokers: BTreeMap<i32, HostPort>,
     /// The id of the leader of each partition.
@@ -128,6 +130,7 @@ pub(super) fn read_metadata(
         } else {
             code
         },
+        cluster_id: response.cluster_id.clone(),
         brokers,
         leaders: partitions.into_iter().map(|(_, leader)| leader).collect(),
     })

@@ -20,7 +20,11 @@ const NO_LEADER: i32 = -1;
 
 /// Returns a producer that has published one message to the only partition.
 async fn connected() -> (Rig, Peer) {
-    let mut rig = Rig::new(URL);
+    connected_to(URL).await
+}
+
+async fn connected_to(url: &str) -> (Rig, Peer) {
+    let mut rig = Rig::new(url);
     let call = rig.publish("first");
     let mut peer = Peer::accept(&mut rig, "k0:1").await;
     peer.describe(0, &[0]).await;
@@ -130,6 +134,49 @@ async fn the_brokers_of_the_last_metadata_are_remembered_until_the_target_change
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_remembered_address_in_another_cluster_gets_no_topic_and_no_event() {
+    let (mut rig, peer) = connected().await;
+    peer.assert_closed().await;
+    let call = rig.publish("a");
+    drop(rig.accept("k0:1").await);
+    let mut foreign = Peer::accept(&mut rig, "k1:1").await;
+    let request = foreign.expect(ApiKey::Metadata).await;
+    assert_eq!(&request[..], b"\0\0\0\x01\0\x01t\0");
+    let mut response = metadata(7, 0, &[1]);
+    let id = response.windows(7).position(|bytes| bytes == b"cluster");
+    response[id.unwrap()] = b'b';
+    foreign.respond(&response).await;
+    assert_fails(call, "may expect TLS").await;
+    foreign.assert_closed().await;
+
+    // A broker of the URL may belong to another cluster than before.
+    let call = rig.publish("a");
+    let mut moved = Peer::accept(&mut rig, "k0:1").await;
+    let request = moved.expect(ApiKey::Metadata).await;
+    assert_eq!(&request[..], b"\0\0\0\x01\0\x01t\x01");
+    moved.respond(&response).await;
+    let mut leader = Peer::accept(&mut rig, "k1:1").await;
+    leader.store(&["a"], 0).await;
+    assert_succeeds(call).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_remembered_broker_that_fails_or_hangs_does_not_hide_the_error_of_the_url() {
+    for hangs in [false, true] {
+        let (mut rig, mut peer) = connected().await;
+        let call = rig.publish("a");
+        peer.store(&["a"], 19).await;
+        assert_fails(call, "NOT_ENOUGH_REPLICAS").await;
+        drop(peer);
+
+        let call = rig.publish("a");
+        let _removed = hangs.then_some(rig.accept("k1:1").await);
+        let _peer = Peer::offering(&mut rig, "k0:1", &[]).await;
+        assert_fails(call, "does not offer").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn after_a_timeout_or_a_lack_of_replicas_another_broker_names_the_leader() {
     for (code, reason) in [
         (Some(7), "REQUEST_TIMED_OUT"),
@@ -137,7 +184,7 @@ async fn after_a_timeout_or_a_lack_of_replicas_another_broker_names_the_leader()
         (Some(20), "NOT_ENOUGH_REPLICAS_AFTER_APPEND"),
         (None, "does not respond"),
     ] {
-        let (mut rig, mut fenced) = connected().await;
+        let (mut rig, mut fenced) = connected_to("kafka://k0:1,k1:1/t").await;
         let call = rig.publish("a");
         fenced.expect_records(&[(0, &["a"])]).await;
         if let Some(code) = code {

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use admin_api::buckets::history::{NewTarget, Target, TargetCheckOptions};
 use admin_api::endpoints::{CHECK_TARGET, PUT_TARGET};

@@ -75,8 +75,9 @@ def check_connections(accepted, refused):
     for name, (reason, *_) in refused.items():
         expect_refusal(name, reason)
         assert broker.count(name) == 0, name
+    # The repair has a login, because `kvfs target add` refuses to drop a token.
     for name in refused:
-        set_target(name, *accepted["tls"])
+        set_target(name, *accepted["tls-login"])
     for name in refused:
         expect_arrival(name)
     print(f"accepted: {', '.join(accepted)}; refused with the reason, and repaired: {', '.join(refused)}")
@@ -114,7 +115,7 @@ def check_kafka():
 
 def check_rabbitmq():
     plain, tls = broker.url("STREAM"), broker.url("STREAM").replace(f"amqp://{broker.address}", f"amqps://{broker.tls}")
-    accepted = {"login": (plain, PASSWORD), "tls": (tls, PASSWORD, broker.ca)}
+    accepted = {"login": (plain, PASSWORD), "tls-login": (tls, PASSWORD, broker.ca)}
     refused = {
         "wrong-ca": ("no trusted CA", tls, PASSWORD, other_ca),
         "no-ca": ("no trusted CA", tls, PASSWORD),

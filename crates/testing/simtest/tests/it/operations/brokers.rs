@@ -86,7 +86,7 @@ fn a_key_that_is_refused_for_good_repeats_no_other_event() {
         let (site, broker) = start_with_broker(Shape::of(&[1])).await;
         broker.set(Mode::Refuses("0"));
         write(&site, 0..40, 2).await;
-        pass(600 * SECOND).await;
+        pass(120 * SECOND).await;
         assert_eq!(broker.copies().into_values().collect::<Vec<_>>(), [2; 39]);
 
         // Such a refusal leaves no copies, so the pause stays short.
@@ -106,10 +106,10 @@ fn a_full_queue_repeats_only_the_oldest_event_and_ever_more_rarely() {
         assert_eq!(early.values().filter(|copies| **copies > 1).count(), 1);
         assert!(early.len() <= 16, "{early:?}");
 
-        pass(3600 * SECOND).await;
+        pass(1200 * SECOND).await;
         let mut late = broker.copies();
         let repeats = late.insert("0".into(), early["0"]).unwrap() - early["0"];
-        assert!((10..=15).contains(&repeats), "{repeats}");
+        assert!((4..=7).contains(&repeats), "{repeats}");
         assert_eq!(late, early);
         let warning = until_warning(&site, 0, WarningCode::ReaderBehind).await;
         assert!(warning.text.ends_with(FULL), "{warning:?}");
@@ -144,7 +144,7 @@ fn a_queue_that_is_read_slowly_causes_few_repeats() {
 fn a_changed_target_ends_the_pause_for_a_full_queue() {
     on_one_thread(async {
         let (site, broker) = start_with_full_queue().await;
-        pass(1000 * SECOND).await;
+        pass(200 * SECOND).await;
         let calls = broker.calls();
         while broker.calls() == calls {
             pass(SECOND).await;

@@ -115,6 +115,7 @@ impl<'a> Session<'a> {
         } else if let Some(alarm) = &self.alarm {
             job.finish(Err(alarm.clone()));
         } else {
+            job.timeout_error.get_or_init(unconfirmed);
             self.batch.push(job);
         }
     }
@@ -143,7 +144,12 @@ impl<'a> Session<'a> {
                     }
                 }
                 Some(job) = jobs.next(), if is_blocked => self.accept(job),
-                () = sleep_until(deadline), if !is_blocked => return Err(late()),
+                () = sleep_until(deadline), if !is_blocked => {
+                    for job in &mut self.batch {
+                        job.finish_with(Err(unconfirmed()));
+                    }
+                    return Err(late());
+                }
             }
         }
     }
@@ -216,6 +222,12 @@ impl<'a> Session<'a> {
         }
         Ok(())
     }
+}
+
+/// Returns the error for a message that was sent but never confirmed. A quorum queue without a
+/// majority withholds the confirm, although the other queues have taken the message.
+fn unconfirmed() -> PublishError {
+    PublishError::Partial(format!("{}, or a queue withholds its confirm", late()))
 }
 
 /// Returns `first`, and the jobs that are already in the queue.

@@ -1,5 +1,6 @@
 //! The queue between the callers of `publish` and the task of a target.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::broker::{Message, PublishError};
@@ -21,6 +22,8 @@ pub(crate) struct Job {
     pub message: Message,
     /// When the caller stops waiting.
     pub deadline: Instant,
+    /// What the caller reports at the deadline, if the task knows more than [`late`] says.
+    pub timeout_error: Arc<OnceLock<PublishError>>,
     reply: Option<oneshot::Sender<Result<(), PublishError>>>,
 }
 
@@ -30,6 +33,7 @@ impl Job {
         let job = Self {
             message,
             deadline: Instant::now() + TIMEOUT,
+            timeout_error: Arc::default(),
             reply: Some(reply),
         };
         (job, result)

@@ -110,7 +110,7 @@ impl Publisher for Brokers {
         message: Message,
     ) -> Result<(), PublishError> {
         let (mut job, result) = Job::new(message);
-        let deadline = job.deadline;
+        let (deadline, timeout_error) = (job.deadline, job.timeout_error.clone());
         let published = async {
             // An idle task can close its queue at any moment. The next attempt starts a new task.
             while let Err(returned) = self.queue(target, broker).send(job).await {
@@ -122,7 +122,10 @@ impl Publisher for Brokers {
                 .map_err(|_| PublishError::Failed(stopped.to_owned()))?
         };
         let result = timeout_at(deadline, published).await;
-        result.map_err(|_| PublishError::Failed(late()))?
+        result.map_err(|_| {
+            let known = timeout_error.get().cloned();
+            known.unwrap_or_else(|| PublishError::Failed(late()))
+        })?
     }
 
     async fn test(&self, broker: &Broker) -> Result<(), String> {

@@ -92,15 +92,30 @@ async fn a_confirm_does_not_count_while_its_return_may_be_with_another_message()
     peer.give_back("b").await;
     peer.send(ack(2, false)).await;
     peer.send(ack(3, false)).await;
-    advance(TIMEOUT).await;
+    // lapin handles frames in order, so it has seen both confirms when it reports the alarm.
+    peer.block().await;
     for call in [a, b, c] {
-        assert_fails(call, "does not respond within 10 s").await;
+        assert_fails(call, "low on memory").await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_without_a_confirm_may_have_left_copies() {
+    let _held = hold_clock();
+    let mut rig = Rig::new(URL);
+    let (brokers, broker) = (rig.brokers.clone(), rig.broker.clone());
+    let call = tokio::spawn(async move { brokers.publish("target", &broker, message("a")).await });
+    let mut peer = Peer::prepare(&mut rig).await;
+    peer.expect_message("a").await;
+    advance(TIMEOUT).await;
+    let error = call.await.unwrap().unwrap_err();
+    assert!(matches!(error, PublishError::Partial(_)), "{error:?}");
+    assert!(error.to_string().contains("does not respond within 10 s"));
     peer.expect_end().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_nack_may_have_left_copies() {
+async fn a_nack_may_have_left_copies_but_a_return_has_not() {
     let _held = hold_clock();
     let mut rig = Rig::new(URL);
     let [nacked, returned] = ["a", "b"].map(|key| {

@@ -31,6 +31,9 @@ use crate::store::{ObjectLookup, Store};
 /// short rounds keep a failover from repeating many events.
 const ROUND: Duration = Duration::from_secs(1);
 
+/// Number of failures after which a round sends no further request.
+const MAX_FAILURES: usize = 16;
+
 /// A change that matches a notification rule.
 pub(super) struct Event<'a> {
     rule: &'a Rule,
@@ -135,7 +138,7 @@ impl Delivery<'_> {
 
         let allowance = Allowance {
             deadline: Instant::now() + ROUND,
-            failures: Mutex::new(throttle.window()),
+            failures: Mutex::new(MAX_FAILURES),
         };
         let sends: Vec<_> = keys
             .into_iter()
@@ -146,6 +149,7 @@ impl Delivery<'_> {
             .collect()
             .await;
 
+        let has_delivered = results.iter().any(|(done, _)| !done.is_empty());
         arrived.extend(results.iter().flat_map(|(done, _)| done));
         let left: BTreeMap<_, _> = results.into_iter().filter_map(|(_, left)| left).collect();
         for (number, _) in left.iter().filter(|(_, error)| error.is_some()) {
@@ -164,7 +168,7 @@ impl Delivery<'_> {
         let partial = errors.find(|error| matches!(error, PublishError::Partial(_)));
         if let Some((to, partial)) = self.broker().zip(partial) {
             throttle.hold(to, first, partial.to_string());
-        } else if left.values().all(Option::is_none) {
+        } else if has_delivered {
             throttle.widen();
         }
         (

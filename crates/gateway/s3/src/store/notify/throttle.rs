@@ -6,7 +6,8 @@
 //! pause doubles for as long as the same event is refused.
 //!
 //! A queue that has taken one event may be full again at once. So the *window*, which is the number
-//! of concurrent events, doubles only with each round that has no failure, as in TCP's slow start.
+//! of concurrent events, doubles with each round that delivers without such a refusal, as in TCP's
+//! slow start.
 //!
 //! Other failures leave no copies, and get only the short pauses of [`crate::store::rounds`]. Those
 //! rounds also continue during a long pause, so they notice a skipped event or a changed target.
@@ -50,7 +51,7 @@ impl Default for Throttle {
 }
 
 impl Throttle {
-    /// Returns how many events a round may send at once, and how many of them may fail.
+    /// Returns how many events a round may send at once.
     pub fn window(&self) -> usize {
         self.window
     }
@@ -77,7 +78,7 @@ impl Throttle {
         });
     }
 
-    /// Records a round without a failure.
+    /// Records a round that has delivered events, and has left no copies of others.
     pub fn widen(&mut self) {
         self.window = (2 * self.window).min(MAX_WINDOW);
     }

@@ -141,6 +141,17 @@ fn a_queue_that_is_read_slowly_causes_few_repeats() {
 }
 
 #[test]
+fn a_key_that_is_refused_after_a_full_queue_holds_up_no_other_key() {
+    on_one_thread(async {
+        let (site, broker) = start_with_full_queue().await;
+        pass(20 * SECOND).await;
+        broker.set(Mode::Refuses("0"));
+        pass(120 * SECOND).await;
+        assert_eq!(broker.copies().len(), 40);
+    })
+}
+
+#[test]
 fn a_changed_target_ends_the_pause_for_a_full_queue() {
     on_one_thread(async {
         let (site, broker) = start_with_full_queue().await;

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from machines import ROOT, Machine
-from real_brokers import PASSWORD, USER
+from real_brokers import PASSWORD, USER, Message
 
 
 class Sender:
@@ -40,5 +40,8 @@ class Sender:
 
 
 def take_keys(broker, queue):
-    """Empties a queue, and returns the keys of its events in order."""
-    return [message.record()["s3"]["object"]["key"] for message in broker.read(queue)]
+    """Empties a queue, and returns the keys of its events in order. It also works while events arrive."""
+    keys = []
+    while body := broker.channel.basic_get(queue, auto_ack=True)[2]:
+        keys.append(Message({}, body).record()["s3"]["object"]["key"])
+    return keys

@@ -104,5 +104,5 @@ with serve("kvfs", None) as kvfs:
     kept = {state: medians["frozen"] / medians[state] for state in ("running", "unused")}
     print(f"puts keep {kept['running']:.2f} of their rate, and {kept['unused']:.2f} of that without events")
 
-assert ours >= theirs, "the backlog drains more slowly than MinIO's"
+assert ours >= 5 * theirs, "the backlog drains less than five times as fast as MinIO's"
 assert kept["running"] >= 0.95, "a frozen broker slows the puts"

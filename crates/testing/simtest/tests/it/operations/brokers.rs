@@ -143,7 +143,7 @@ fn a_queue_that_is_read_slowly_causes_few_repeats() {
 #[test]
 fn a_key_that_is_refused_after_a_full_queue_holds_up_no_other_key() {
     on_one_thread(async {
-        let (site, broker) = start_with_full_queue().await;
+        let (_site, broker) = start_with_full_queue().await;
         pass(20 * SECOND).await;
         broker.set(Mode::Refuses("0"));
         pass(120 * SECOND).await;

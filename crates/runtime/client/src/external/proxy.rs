@@ -3,21 +3,25 @@
 //! TLS runs inside of the tunnel, so the proxy sees no token. Requests without TLS are sent
 //! directly, and so are those to this machine.
 
-use std::error::Error;
 use std::io;
 use std::net::IpAddr;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bootstrap::text::variable;
+use bytes::Bytes;
 use domain::network::Network;
-use http::{HeaderMap, HeaderValue, header};
-use hyper_util::client::legacy::connect::proxy::Tunnel;
+use http::{HeaderMap, HeaderValue, Request, header};
+use http_body_util::Empty;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
 use tokio::net::TcpStream;
-use tower::ServiceExt;
 
 use super::tcp;
 use crate::request::causes;
+
+/// The longest head of a proxy's response, in bytes.
+const MAX_HEAD_BYTES: usize = 16 << 10;
 
 /// An HTTP proxy.
 pub(super) struct Proxy {
@@ -45,22 +49,45 @@ impl Proxy {
 
     /// Connects to `HOST:PORT` through the proxy.
     pub async fn tunnel(&self, address: &str) -> io::Result<TcpStream> {
-        let destination = tcp::uri(address)?;
-        let tunnel = Tunnel::new(tcp::uri(&self.address)?, tcp::connector());
-        let tunnel = tunnel.with_headers(self.headers.clone());
-        let error = match tunnel.oneshot(destination).await {
-            Ok(stream) => return Ok(stream.into_inner()),
-            Err(error) => error,
-        };
-
-        // Only a failure of the connection has a source. The other errors are about the response.
         let proxy = &self.address;
-        let failure = if error.source().is_some() {
-            format!("the connection to the proxy {proxy} failed")
-        } else {
-            format!("the proxy {proxy} opens no tunnel to {address}")
+        let stream = tcp::dial(proxy).await.map_err(|error| {
+            let message = format!("the connection to the proxy {proxy} failed: {error}");
+            io::Error::other(message)
+        })?;
+        self.request_tunnel(stream, address).await.map_err(|why| {
+            let message = format!("the proxy {proxy} opens no tunnel to {address}: {why}");
+            io::Error::other(message)
+        })
+    }
+
+    /// Sends `CONNECT`. The `Tunnel` of hyper-util would hide the status of a refusal, and refuse
+    /// the irregular headers of some proxies.
+    async fn request_tunnel(&self, stream: TcpStream, address: &str) -> Result<TcpStream, String> {
+        let request = Request::connect(address).header(header::HOST, address);
+        let request = request.body(Empty::<Bytes>::new());
+        let mut request = request.map_err(|error| causes(&error))?;
+        request.headers_mut().extend(self.headers.clone());
+
+        let handshake = http1::Builder::new()
+            .title_case_headers(true)
+            .allow_spaces_after_header_name_in_responses(true)
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .max_buf_size(MAX_HEAD_BYTES)
+            .handshake(TokioIo::new(stream));
+        let (mut sender, connection) = handshake.await.map_err(|error| causes(&error))?;
+        let granted = async move {
+            let response = sender.send_request(request).await;
+            match response.map_err(|error| causes(&error))?.status() {
+                status if status.is_success() => Ok(()),
+                status => Err(format!("it responds with {status}")),
+            }
         };
-        Err(io::Error::other(format!("{failure}: {}", causes(&error))))
+        let released = async {
+            let parts = connection.without_shutdown().await;
+            parts.map_err(|error| causes(&error))
+        };
+        let ((), parts) = tokio::try_join!(biased; granted, released)?;
+        Ok(parts.io.into_inner())
     }
 
     fn parse(url: &str) -> Option<Self> {
@@ -168,23 +195,44 @@ mod tests {
         tunnel.unwrap();
         for line in [
             "CONNECT a.test:443 HTTP/1.1",
-            "proxy-authorization: Basic YW5uOnNlc2FtZUA=",
-            "user-agent: kvfs",
+            "Host: a.test:443",
+            "Proxy-Authorization: Basic YW5uOnNlc2FtZUA=",
+            "User-Agent: kvfs",
         ] {
             assert!(request.lines().any(|sent| sent == line), "{request}");
         }
     }
 
     #[tokio::test]
+    async fn each_success_opens_the_tunnel() {
+        for response in [
+            "HTTP/1.1 204 No Content\r\n\r\n",
+            "HTTP/1.1 200 OK\r\nProxy-agent : x\r\n\r\n",
+            "HTTP/1.1 200 OK\r\nVia: a,\r\n b\r\n\r\n",
+            "HTTP/1.1 200 OK\nConnection: close\n\n",
+        ] {
+            let (tunnel, _) = tunnel_with(response).await;
+            assert!(tunnel.is_ok(), "{response:?}: {tunnel:?}");
+        }
+    }
+
+    #[tokio::test]
     async fn the_refusal_of_a_proxy_is_reported() {
         assert!(Proxy::parse("socks5://a:b@proxy:1080").is_none());
-        let endless = format!("HTTP/1.1 200 OK\r\nA: {}", "x".repeat(16 << 10));
+        let endless = format!("HTTP/1.1 200 OK\r\nA: {}", "x".repeat(4 * MAX_HEAD_BYTES));
         for (response, expected) in [
-            ("HTTP/1.1 407 No\r\n\r\n", "authorization required"),
-            ("HTTP/1.1 403 No\r\n\r\n", "unsuccessful"),
-            ("SSH\n\n", "unsuccessful"),
-            (&endless, "too long"),
-            ("", "end of file"),
+            (
+                "HTTP/1.1 407 No\r\n\r\n",
+                "407 Proxy Authentication Required",
+            ),
+            ("HTTP/1.1 403 No\r\n\r\n", "403 Forbidden"),
+            (
+                "HTTP/1.1 502 No\r\nContent-Length: 9\r\n\r\n",
+                "502 Bad Gateway",
+            ),
+            ("SSH\n\n", "invalid HTTP version"),
+            (&endless, "too large"),
+            ("", "connection closed"),
         ] {
             let error = tunnel_with(response).await.0.unwrap_err().to_string();
             assert!(error.starts_with("the proxy 127.0.0.1:"), "{error}");

@@ -15,7 +15,7 @@ use crate::request::causes;
 /// previous one, or as soon as that one fails (Happy Eyeballs, RFC 8305).
 const NEXT_ADDRESS: Duration = Duration::from_millis(250);
 
-/// Connects to `HOST:PORT` without a proxy.
+/// Connects to `HOST:PORT`.
 pub(super) async fn dial(address: &str) -> io::Result<TcpStream> {
     let uri = uri(address)?;
     match connector().oneshot(uri).await {
@@ -25,7 +25,7 @@ pub(super) async fn dial(address: &str) -> io::Result<TcpStream> {
 }
 
 /// Returns a connector that has no timeout, and disables Nagle's algorithm.
-pub(super) fn connector() -> HttpConnector {
+fn connector() -> HttpConnector {
     let mut connector = HttpConnector::new();
     connector.set_connection_attempt_delay(Some(NEXT_ADDRESS));
     connector.set_nodelay(true);
@@ -34,7 +34,7 @@ pub(super) fn connector() -> HttpConnector {
 
 /// Converts `HOST:PORT` to the form that hyper's connectors take. It refuses any other text,
 /// because a user name, a path or an invalid port would make them choose another destination.
-pub(super) fn uri(address: &str) -> io::Result<Uri> {
+fn uri(address: &str) -> io::Result<Uri> {
     // Names under `.localhost` always mean this machine (RFC 6761), but not every resolver knows
     // that.
     let address = match address.rsplit_once(".localhost:") {

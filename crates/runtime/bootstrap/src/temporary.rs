@@ -4,7 +4,7 @@
 //! a secret. So the next writer of the same path removes it. A writer locks its file before it
 //! writes the first byte, which tells the file from such a leftover.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, DirEntry, File};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -18,14 +18,20 @@ use crate::os;
 /// The end of each temporary name, as in `client.toml.Xq3v9A.kvfs-tmp`.
 const SUFFIX: &str = ".kvfs-tmp";
 
+/// The part of a name that its temporary name repeats. A whole name has at most 255 bytes.
+const MAX_PREFIX_BYTES: usize = 200;
+
 /// The age below which an empty file may belong to a writer that is about to lock it. That takes
 /// microseconds, and the rest allows for the clock of a file server.
 const LOCKED_WITHIN: Duration = Duration::from_secs(3600);
 
 /// Creates a file with mode 0600 in the directory of `path`. Dropping the result removes the file.
 pub fn beside(path: &Path) -> io::Result<NamedTempFile> {
-    let mut prefix = path.file_name().unwrap_or_default().to_owned();
-    prefix.push(".");
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let prefix = OsString::from(format!(
+        "{}.",
+        &name[..name.floor_char_boundary(MAX_PREFIX_BYTES)]
+    ));
     let directory = directory_of(path);
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         // A leftover that cannot be removed does not prevent the write.
@@ -74,6 +80,14 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
+
+    #[test]
+    fn the_longest_name_gets_a_temporary_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("한".repeat(85));
+        beside(&path).unwrap().persist(&path).unwrap();
+        assert!(path.is_file());
+    }
 
     #[test]
     fn next_writer_removes_only_the_leftovers_of_its_path() -> io::Result<()> {

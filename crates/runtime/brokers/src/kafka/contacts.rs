@@ -17,7 +17,7 @@ use super::messages::Metadata;
 /// has the time to get to those of the URL.
 const MAX_NAMED: usize = 16;
 
-/// The brokers that can be asked. The most trusted one is first.
+/// The brokers that can supply metadata, in the order in which they are asked.
 pub(super) struct Contacts<'a> {
     of_url: &'a [HostPort],
     hosts: Vec<HostPort>,

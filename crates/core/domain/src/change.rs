@@ -13,6 +13,7 @@
 mod body;
 pub mod dated;
 pub mod guarded;
+pub mod moving;
 mod of_feed;
 mod options;
 mod put;
@@ -29,6 +30,7 @@ use serde::{Deserialize, Serialize};
 pub use self::body::{EncryptedContent, NewBody};
 use self::dated::DatedChange;
 use self::guarded::BucketChange;
+use self::moving::MoveChange;
 use self::replica::ReplicaChange;
 use self::rewrite::Rewrite;
 use self::site::{SiteChange, SiteStep};
@@ -38,9 +40,10 @@ use crate::feed;
 use crate::keys_version::KeysVersion;
 use crate::level::{
     ATOMIC_LEVEL, COMPRESSION_LEVEL, DATED_LEVEL, ENCRYPTION_LEVEL, ENFORCING_LEVEL,
-    FALLBACK_LEVEL, FEED_LEVEL, LOWEST_LEVEL, OPTIONS_LEVEL, REPLICA_LEVEL, SCALE_LEVEL,
-    VERSIONS_LEVEL,
+    FALLBACK_LEVEL, FEED_LEVEL, LOWEST_LEVEL, MOVING_LEVEL, OPTIONS_LEVEL, REPLICA_LEVEL,
+    SCALE_LEVEL, VERSIONS_LEVEL,
 };
+use crate::moving::MoveRefusal;
 use crate::record::{BodyKind, ChunkRef, ObjectName, RepairCause};
 use crate::stripe::{StripeRef, Unit, rows_of};
 use crate::usage::Limit;
@@ -460,6 +463,8 @@ pub enum Change {
     },
     /// Writes a new version of an object. A new kind of put is an option of this variant.
     Put(Put),
+    /// Takes a step in the [move](crate::moving) of a bucket from another store.
+    Move(MoveChange),
 }
 
 impl Change {
@@ -546,6 +551,7 @@ impl Change {
                 _ => None,
             },
             Change::Feed(FeedChange::RevertAs { body, .. }) => Some(body),
+            Change::Move(change) => change.step.content(),
             _ => self.put_object().map(|put| &put.body),
         }
     }
@@ -554,6 +560,8 @@ impl Change {
     pub fn level(&self) -> u32 {
         match self {
             Change::Put(_) => OPTIONS_LEVEL,
+            Change::Move(_) => MOVING_LEVEL,
+            _ if matches!(self.body(), Some(NewBody::Remote(_))) => MOVING_LEVEL,
             Change::DeleteBucketAndUploads { .. } | Change::CopyOntoItself { .. } => ATOMIC_LEVEL,
             Change::Site(change) => change.level(),
             Change::Replica(_) => REPLICA_LEVEL,
@@ -630,6 +638,8 @@ pub enum Outcome {
     },
     /// A part of the work was done. The same change must be sent again.
     Unfinished,
+    /// The remote bodies that the gateway may fetch.
+    Claimed(Vec<LogPosition>),
 }
 
 /// The reason why a change was refused. It is the same on every coordinator, and a retry gives the
@@ -815,6 +825,9 @@ pub enum Refusal {
     /// request again, and resend it with the same request number.
     #[error("the keys have changed in the meantime")]
     OldKeys(KeysVersion),
+    /// The move of a bucket, or a remote body, does not allow the change.
+    #[error("{0}")]
+    Move(MoveRefusal),
 }
 
 fn current(etag: Option<&str>) -> String {

@@ -186,6 +186,10 @@ pub const TYPED_HOLD_LEVEL: u32 = 21;
 /// their [author](crate::author). Gateways below this level keep working, and record none.
 pub const OPTIONS_LEVEL: u32 = 21;
 
+/// From this level on, a bucket can [move in](crate::moving) from another store, and its versions
+/// can have remote bodies. Gateways need this level as soon as a move begins.
+pub const MOVING_LEVEL: u32 = 21;
+
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;
 

@@ -34,6 +34,7 @@ pub mod located;
 pub mod margins;
 pub mod member;
 pub mod merkle;
+pub mod moving;
 pub mod names;
 pub mod network;
 pub mod offsite;

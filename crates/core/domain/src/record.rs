@@ -60,9 +60,13 @@ pub enum BodyKind {
     Stripes(Scheme),
     /// Other bodies, from a multipart upload (see [`crate::version::PartExtent`]).
     Parts,
+    /// Nothing yet, because the bytes are still at the source of the [move](crate::moving) with
+    /// this id. Any extents describe the future parts, as for `Parts`, but name no bodies.
+    Remote(LogPosition),
 }
 
-/// A body: the content of object versions. Its bytes do not change once it is complete.
+/// A body: the content of object versions. Its bytes do not change once it is complete, but a
+/// remote body gets its kind, its extents and its encoding only when it is fetched.
 ///
 /// From [`SCALE_LEVEL`](crate::level::SCALE_LEVEL) on, a body that was written with one command has
 /// its only extent in the same row, after this record.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::WrittenUnits;
 use crate::compression::{Compressed, Encoding};
 use crate::encryption::Envelope;
+use crate::moving::NewRemoteBody;
 use crate::{ClassId, LogPosition, packets};
 
 /// The content of a new version.
@@ -55,6 +56,8 @@ pub enum NewBody {
         /// compressed separately when it is uploaded.
         content: EncryptedContent,
     },
+    /// A body whose bytes are still at the source of its bucket's [move](crate::moving).
+    Remote(Box<NewRemoteBody>),
 }
 
 /// The content of [`NewBody::Encrypted`] and [`NewBody::Compressed`]. It is a separate type from
@@ -103,7 +106,9 @@ impl NewBody {
             Self::Whole { class, units } => EncryptedContent::Whole { class, units },
             Self::Finish { body, last } => EncryptedContent::Finish { body, last },
             Self::Parts { upload, parts } => EncryptedContent::Parts { upload, parts },
-            Self::Share(_) | Self::Encrypted { .. } | Self::Compressed { .. } => return self,
+            Self::Share(_) | Self::Encrypted { .. } | Self::Compressed { .. } | Self::Remote(_) => {
+                return self;
+            }
         };
         match (
             encoding.compressed.map(Box::new),
@@ -124,6 +129,7 @@ impl NewBody {
         match self {
             Self::Encrypted { envelope, .. } => Some(envelope),
             Self::Compressed { envelope, .. } => envelope.as_deref(),
+            Self::Remote(remote) => remote.envelope.as_ref(),
             _ => None,
         }
     }
@@ -166,12 +172,12 @@ impl NewBody {
         }
     }
 
-    /// Returns the chunks or stripes in the command. `None` if the command reuses existing bodies.
+    /// Returns the chunks or stripes in the command. `None` if it names existing content instead.
     pub fn into_units(self) -> Option<WrittenUnits> {
         match self {
             Self::Whole { units, .. } => Some(units),
             Self::Finish { last, .. } => Some(last),
-            Self::Share(_) | Self::Parts { .. } => None,
+            Self::Share(_) | Self::Parts { .. } | Self::Remote(_) => None,
             Self::Encrypted { content, .. } | Self::Compressed { content, .. } => {
                 Self::from(content).into_units()
             }
@@ -179,7 +185,7 @@ impl NewBody {
     }
 
     /// Returns whether the command has full copies that were written because stripes could not be.
-    pub(super) fn has_copies(&self) -> bool {
+    pub fn has_copies(&self) -> bool {
         let units = match self {
             Self::Whole { units, .. } | Self::Finish { last: units, .. } => units,
             Self::Encrypted { content, .. } | Self::Compressed { content, .. } => match content {
@@ -187,7 +193,7 @@ impl NewBody {
                 EncryptedContent::Finish { last, .. } => last,
                 EncryptedContent::Parts { .. } => return false,
             },
-            Self::Share(_) | Self::Parts { .. } => return false,
+            Self::Share(_) | Self::Parts { .. } | Self::Remote(_) => return false,
         };
         matches!(units, WrittenUnits::Copies(..))
     }

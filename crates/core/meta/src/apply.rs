@@ -299,6 +299,7 @@ impl Machine<'_> {
             Command::DropCopies { until } => self.drop_copies(*until),
             Command::Fork { target, step } => self.fork(target, step),
             Command::Offsite { name, step } => self.offsite(name, step),
+            Command::SweepMoves => self.sweep_moves(),
         }
     }
 

@@ -26,9 +26,9 @@ use domain::keys_version::KeysVersion;
 use domain::level::{
     ATOMIC_LEVEL, AUTHOR_LEVEL, BOUND_LEVEL, COMPRESSING_REWRITE_LEVEL, COMPRESSION_LEVEL,
     ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, FORK_LEVEL, HISTORY_LEVEL,
-    IDENTITY_LEVEL, KEY_ID_LEVEL, KEYED_LEVEL, LOWEST_LEVEL, NAMED_LEVEL, OFFSITE_LEVEL,
-    OPTIONS_LEVEL, PASSES_LEVEL, REDUNDANCY_LEVEL, RETENTION_LEVEL, SCALE_LEVEL, SIGN_OUT_LEVEL,
-    TARGET_RECORD_LEVEL, TYPED_HOLD_LEVEL, USAGE_LEVEL,
+    IDENTITY_LEVEL, KEY_ID_LEVEL, KEYED_LEVEL, LOWEST_LEVEL, MOVING_LEVEL, NAMED_LEVEL,
+    OFFSITE_LEVEL, OPTIONS_LEVEL, PASSES_LEVEL, REDUNDANCY_LEVEL, RETENTION_LEVEL, SCALE_LEVEL,
+    SIGN_OUT_LEVEL, TARGET_RECORD_LEVEL, TYPED_HOLD_LEVEL, USAGE_LEVEL,
 };
 use domain::passes::{RestoreTestRow, RowCursor};
 use domain::policy::StoragePolicy;
@@ -495,6 +495,9 @@ pub enum Command {
         /// Its options.
         options: ChangeOptions,
     },
+    /// Removes rows of the [moves](crate::moving) that have ended. Replies [`Reply::More`] if more
+    /// may be left to remove.
+    SweepMoves,
 }
 
 /// The content of [`Command::Fork`].
@@ -591,6 +594,7 @@ impl Command {
             | Self::DropCopies { .. }
             | Self::Fork { .. }
             | Self::KeyedChange { .. }
+            | Self::SweepMoves
             | Self::ChangeWith { .. } => false,
         }
     }
@@ -599,6 +603,7 @@ impl Command {
     /// notice its loss.
     pub fn is_user_change(&self) -> bool {
         match self.change() {
+            Some(Change::Move(change)) => change.step.is_decision(),
             Some(change) => !matches!(
                 change,
                 Change::BeginBody { .. }
@@ -702,6 +707,7 @@ impl Command {
             Self::Fork { .. } => FORK_LEVEL,
             Self::SwitchCredential { .. } => ATOMIC_LEVEL,
             Self::PlaceHold { .. } => TYPED_HOLD_LEVEL,
+            Self::SweepMoves => MOVING_LEVEL,
             Self::StartCompressingRewrite { .. } => COMPRESSING_REWRITE_LEVEL,
             Self::Offsite {
                 step: offsite::OffsiteChange::RecordTarget(_),

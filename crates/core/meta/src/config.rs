@@ -92,6 +92,7 @@ impl Machine<'_> {
         }
 
         for (path, value) in rows {
+            self.follow_source(path, value)?;
             let known: Option<ConfigRow> = self.get(Table::Config, path.as_bytes())?;
             let after = Some(value).filter(|value| !is_removal(path, value));
             self.record_row(path, known.as_ref().map(|row| &row.value), after)?;
@@ -113,6 +114,12 @@ impl Machine<'_> {
         &self,
         rows: &[(String, SealedValue)],
     ) -> Result<Option<String>, CommandError> {
+        for (path, value) in rows {
+            if let Some(problem) = self.problem_with_source(path, value)? {
+                return Ok(Some(problem));
+            }
+        }
+
         let mut all = self.tables.count(Table::Config)? as usize;
         let mut plain = plain_config(&*self.tables)?.len();
         let mut fits = rows.len() <= MAX_CHANGED_ROWS;

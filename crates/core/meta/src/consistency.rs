@@ -20,7 +20,7 @@ use crate::machine::{
 };
 use crate::tables::{StorageError, Table, Tables};
 use crate::units::shards;
-use crate::{backups, conversions, keys, query, totals};
+use crate::{backups, conversions, keys, moving, query, totals};
 
 /// Number of records to read in one scan.
 const PAGE: usize = 1024;
@@ -36,6 +36,7 @@ pub fn check(tables: &dyn Tables) -> Result<Vec<String>, StorageError> {
         problems.push(format!("{unit} is referenced and has no record"));
     }
     conversions::check(tables, &bodies, &mut problems)?;
+    moving::consistency::check(tables, &bodies, &mut problems)?;
     check_policies(tables, &mut problems)?;
     check_usage(tables, &mut problems)?;
     for (key, _) in tables.scan(Table::Envelopes, &[], &[], usize::MAX)? {

@@ -93,7 +93,8 @@ impl Machine<'_> {
         Ok(())
     }
 
-    fn check_envelope(&mut self, envelope: &Envelope) -> Result<(), CommandError> {
+    /// Checks that the KMS key of a new body exists, and that all gateways can decrypt.
+    pub(crate) fn check_envelope(&mut self, envelope: &Envelope) -> Result<(), CommandError> {
         if let Parent::Named { name, version, .. } = &envelope.parent {
             let path = key_path(name, *version);
             if self.tables.get(Table::Config, path.as_bytes())?.is_none() {

@@ -139,6 +139,7 @@ impl Machine<'_> {
         if let Some((_, row)) = &kept {
             self.add_reference(row.object.body)?;
         }
+        self.given_up = None;
         let version = change(self)?;
         let after = machine::current(&*self.tables, name)?.as_ref().map(summary);
 
@@ -167,6 +168,9 @@ impl Machine<'_> {
             },
         };
         self.append_change(&name.bucket, feed, &row)?;
+        if let Some(body) = self.given_up.take() {
+            self.forget_kept(&name.bucket, body)?;
+        }
         Ok(version)
     }
 

@@ -51,6 +51,9 @@ impl Machine<'_> {
             return Ok(Reply::More);
         }
 
+        if let BodyKind::Remote(move_id) = body.kind {
+            self.forget_remote_body(move_id, id)?;
+        }
         self.delete_encoding(id)?;
         self.delete(Table::Bodies, &keys::position(id))?;
         self.delete(Table::Trash, &key)?;
@@ -71,7 +74,7 @@ impl Machine<'_> {
                 body: id,
                 extent: body.extents,
             })?,
-            BodyKind::Chunks => {}
+            BodyKind::Chunks | BodyKind::Remote(_) => {}
         }
         for unit in machine::units(&*self.tables, id, body.extents)? {
             self.dereference((body.class, unit))?;

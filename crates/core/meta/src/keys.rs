@@ -15,6 +15,7 @@
 
 use domain::author::{Author, AuthorId};
 use domain::feed::Reader;
+use domain::moving::SourceVersion;
 use domain::record::ObjectName;
 use domain::repair::Rank;
 use domain::stripe::Unit;
@@ -112,6 +113,18 @@ pub const IDENTITY_EVENTS: &[u8] = b"identity-events";
 
 /// The key of the number of authors.
 pub const AUTHOR_COUNT: &[u8] = b"author-count";
+
+/// The prefix of the rows of moves from other stores, by bucket.
+pub const MOVES: &[u8] = b"move/";
+
+/// The key of the writable bytes that each node had when the first move began.
+pub const MOVE_SPACE: &[u8] = b"move-space";
+
+/// The prefix of the marks of buckets whose source may have been freed, by bucket.
+pub const MOVED_IN: &[u8] = b"moved-in/";
+
+/// The prefix of the moves that have ended, and whose originals still have rows.
+pub const ENDED_MOVES: &[u8] = b"ended-move/";
 
 /// The placeholder for the node in the key of a shard that is on no node yet. Real nodes have lower
 /// numbers.
@@ -287,6 +300,60 @@ pub fn compressing_rewrite(name: &BucketName) -> Vec<u8> {
 /// The fork that creates a bucket.
 pub fn fork(target: &BucketName) -> Vec<u8> {
     [FORKS, target.as_str().as_bytes()].concat()
+}
+
+/// The move of a bucket from another store.
+pub fn bucket_move(name: &BucketName) -> Vec<u8> {
+    [MOVES, name.as_str().as_bytes()].concat()
+}
+
+/// The mark that a bucket has moved in.
+pub fn moved_in(name: &BucketName) -> Vec<u8> {
+    [MOVED_IN, name.as_str().as_bytes()].concat()
+}
+
+/// A move that has ended, by its id.
+pub fn ended_move(move_id: LogPosition) -> Vec<u8> {
+    [ENDED_MOVES, &move_id.0.to_be_bytes()].concat()
+}
+
+/// Returns the prefix of the rows of a move's remote bodies.
+pub fn remote_bodies_of(move_id: LogPosition) -> Vec<u8> {
+    [&b"remote/"[..], &move_id.0.to_be_bytes()].concat()
+}
+
+/// The row that names the original of a remote body.
+pub fn remote_body(move_id: LogPosition, body: LogPosition) -> Vec<u8> {
+    [remote_bodies_of(move_id), position(body)].concat()
+}
+
+/// Returns the prefix of the list of a move's remote bodies whose originals the source lacks.
+pub fn lost_bodies_of(move_id: LogPosition) -> Vec<u8> {
+    [&b"remote-lost/"[..], &move_id.0.to_be_bytes()].concat()
+}
+
+/// An entry in the list of [`lost_bodies_of`].
+pub fn lost_body(move_id: LogPosition, body: LogPosition) -> Vec<u8> {
+    [lost_bodies_of(move_id), position(body)].concat()
+}
+
+/// Returns the prefix of the rows of a move's originals, which are the versions in its source.
+pub fn originals_of(move_id: LogPosition) -> Vec<u8> {
+    [&b"original/"[..], &move_id.0.to_be_bytes()].concat()
+}
+
+/// An original, by its key, its version id and its ETag.
+pub fn original(move_id: LogPosition, version: &SourceVersion) -> Vec<u8> {
+    let mut key = originals_of(move_id);
+    for text in [
+        version.key.as_str(),
+        version.listed_id(),
+        version.etag.as_str(),
+    ] {
+        escape(text.as_bytes(), &mut key);
+        key.extend([0, 0]);
+    }
+    key
 }
 
 /// Returns the key of the time at which the feed of a bucket was last switched off.

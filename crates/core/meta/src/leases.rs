@@ -8,6 +8,7 @@
 //! changes nothing. `objects::lease` is the gateway's side.
 
 use domain::LogPosition;
+use domain::author::{Author, Principal};
 use domain::change::{Change, ChangeOptions, MAX_NAMED_BODIES, Refusal, Renewal, Session};
 use domain::keys_version::KeysVersion;
 use domain::record::LeaseRow;
@@ -48,9 +49,16 @@ impl Machine<'_> {
 
         if let Some(author) = &options.author {
             self.author = self.author_id(author)?;
+            self.is_import = matches!(author, Author::Import(_));
+            self.is_administrator = matches!(
+                author,
+                Author::Client(Principal::Administrator) | Author::Import(Principal::Administrator)
+            );
         }
         let executed = self.change(session.lease, change);
         self.author = None;
+        self.is_import = false;
+        self.is_administrator = false;
         let outcome = match executed {
             Ok(outcome) => Ok(outcome),
             Err(CommandError::Refused(refusal)) => Err(refusal),

@@ -22,6 +22,8 @@
 //!
 //! A bucket can have a [`feed`] of its changes, which can keep the versions that they replace.
 //!
+//! A bucket can have the versions of another store before it has their bytes (see [`moving`]).
+//!
 //! `events` keeps a list of what has happened, for operators.
 //!
 //! Timeouts use *ticks*, the monotonic time in log entries, and never the wall clock. The
@@ -56,6 +58,7 @@ mod locks;
 pub mod lost_secrets;
 mod machine;
 pub mod mem_tables;
+pub mod moving;
 mod numbering;
 pub mod objects;
 pub mod offsite;

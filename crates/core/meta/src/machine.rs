@@ -83,8 +83,8 @@ pub fn units(tables: &dyn Tables, id: LogPosition, index: u32) -> Result<Vec<Uni
     decode_units(body.kind, &value)
 }
 
-/// Decodes the references of an extent. `kind` is the kind of its body. A multipart body only lists
-/// its parts, so it has no references of its own.
+/// Decodes the references of an extent. `kind` is the kind of its body. A multipart or remote body
+/// only lists its parts, so it has no references of its own.
 pub fn decode_units(kind: BodyKind, value: &[u8]) -> Result<Vec<Unit>, StorageError> {
     Ok(match kind {
         BodyKind::Chunks => {
@@ -104,7 +104,7 @@ pub fn decode_units(kind: BodyKind, value: &[u8]) -> Result<Vec<Unit>, StorageEr
                 chunks.iter().map(|chunk| Unit::Chunk(chunk.id)).collect()
             }
         },
-        BodyKind::Parts => Vec::new(),
+        BodyKind::Parts | BodyKind::Remote(_) => Vec::new(),
     })
 }
 
@@ -303,6 +303,13 @@ pub(crate) struct Machine<'a> {
     pub replica: Option<Replica>,
     /// The author of the change that is being executed, if its gateway has named one.
     pub author: Option<AuthorId>,
+    /// Whether that author is an import from another store.
+    pub is_import: bool,
+    /// Whether that author is the administrator.
+    pub is_administrator: bool,
+    /// The remote body that the current change of a version has given up, and that the bucket's
+    /// history must not keep.
+    pub given_up: Option<LogPosition>,
     /// Who is deleting: a lifecycle rule during an expiry, and otherwise a client.
     pub remover: RemovedBy,
     /// A lower bound for new version numbers. It is 0, except when an old version is written again
@@ -350,6 +357,9 @@ impl<'a> Machine<'a> {
             version_ms: now_ms,
             replica: None,
             author: None,
+            is_import: false,
+            is_administrator: false,
+            given_up: None,
             remover: RemovedBy::Client,
             number_above: VersionNumber::default(),
             is_backdating: false,

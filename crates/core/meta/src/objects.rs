@@ -117,6 +117,7 @@ impl Machine<'_> {
             }
             Change::Replica(change) => return self.receive_replica(lease, change),
             Change::Site(change) => return self.change_site(lease, change),
+            Change::Move(change) => return self.change_move(lease, change),
             Change::Confirm { late } => {
                 within("late answers", late.len(), MAX_CONFIRM)?;
                 self.record_late_replicas(late)?;
@@ -185,6 +186,7 @@ impl Machine<'_> {
         self.forget_compression(bucket)?;
         self.remove_usage(bucket)?;
         self.forget_rewrite(bucket)?;
+        self.detach_move(bucket)?;
         self.delete(Table::Cluster, &keys::fork(bucket))?;
         self.delete(Table::Cluster, &keys::feed_end(bucket))?;
         self.delete(Table::Buckets, &keys::bucket(bucket))?;
@@ -197,6 +199,9 @@ impl Machine<'_> {
         class: ClassId,
         kind: BodyKind,
     ) -> Result<Outcome, CommandError> {
+        if matches!(kind, BodyKind::Remote(_)) {
+            return Err(Refusal::BodyKind { body: self.at }.into());
+        }
         let uploads = keys::position(lease);
         let open = machine::scan_prefix(&*self.tables, Table::Uploads, &uploads, MAX_UPLOADS)?;
         within("uploads", open.len() + 1, MAX_UPLOADS)?;
@@ -290,6 +295,7 @@ impl Machine<'_> {
             NewBody::Parts { upload, parts } => {
                 machine.join_parts(name, *upload, parts, put.size, put.body.envelope())
             }
+            NewBody::Remote(remote) => machine.put_remote_body(put, remote),
             body => machine.complete_body(lease, body, put.body.stored_bytes(put.size)),
         })?;
 
@@ -382,7 +388,7 @@ impl Machine<'_> {
             NewBody::Parts { upload, .. } => {
                 return Err(Refusal::BodyKind { body: *upload }.into());
             }
-            NewBody::Encrypted { .. } | NewBody::Compressed { .. } => {
+            NewBody::Encrypted { .. } | NewBody::Compressed { .. } | NewBody::Remote(_) => {
                 return Err(Refusal::BodyKind { body: self.at }.into());
             }
         };
@@ -524,6 +530,15 @@ impl Machine<'_> {
         id: LogPosition,
         of: &dyn Display,
     ) -> Result<(), CommandError> {
+        self.drop_use(id, of).map(drop)
+    }
+
+    /// Does the same as [`Self::drop_reference`], and returns the kind of the body.
+    pub(crate) fn drop_use(
+        &mut self,
+        id: LogPosition,
+        of: &dyn Display,
+    ) -> Result<BodyKind, CommandError> {
         let mut body = self
             .body(id)?
             .ok_or_else(|| contradiction(format!("body {id} of {of} is missing")))?;
@@ -532,7 +547,8 @@ impl Machine<'_> {
         if body.uses == 0 {
             self.put(Table::Trash, &keys::pair(self.at, id.0), &())?;
         }
-        self.put_body(id, &body)
+        self.put_body(id, &body)?;
+        Ok(body.kind)
     }
 
     /// Returns a body that the holder of `lease` is building.

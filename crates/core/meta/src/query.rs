@@ -293,8 +293,8 @@ pub fn body_with_extent(
         BodyKind::Chunks => CodedExtent::Copies(decode::<Extent>(Table::Extents, &value)?.chunks),
         BodyKind::Stripes(_) => machine::decode_coded(&value)?,
         // A multipart body has no chunks of its own. Readers get the bodies of the parts, and ask
-        // for their extents.
-        BodyKind::Parts => return Ok(Some((body, None))),
+        // for their extents. A remote body has no chunks at all.
+        BodyKind::Parts | BodyKind::Remote(_) => return Ok(Some((body, None))),
     };
     let located = match extent {
         CodedExtent::Copies(chunks) => {

@@ -18,6 +18,7 @@ use domain::change::{NewBody, Outcome, Refusal};
 use domain::compression::{Compressed, CompressedLength, Encoding};
 use domain::feed::Cursor;
 use domain::level::COMPRESSING_REWRITE_LEVEL;
+use domain::moving::MoveRefusal;
 use domain::record::{BodyKind, BodyRow, RepairCause};
 use domain::stripe::Unit;
 use domain::{BucketName, LogPosition};
@@ -251,6 +252,9 @@ impl Machine<'_> {
         staged: &[(u16, LogPosition)],
     ) -> Result<LogPosition, CommandError> {
         let old = self.existing_body(of.body)?;
+        if matches!(old.kind, BodyKind::Remote(_)) {
+            return Err(Refusal::Move(MoveRefusal::NotFetched).into());
+        }
         let mut bodies = self.bodies_in(of.body, &old)?;
 
         // Each staged body replaces another one with the same content.

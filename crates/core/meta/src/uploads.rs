@@ -71,7 +71,8 @@ pub fn parts_of_body(
     Ok(parts)
 }
 
-fn part_extent(
+/// Returns the parts in one extent of a body.
+pub(crate) fn part_extent(
     tables: &dyn Tables,
     id: LogPosition,
     index: u32,
@@ -111,11 +112,11 @@ impl Machine<'_> {
         }
         self.check_size(put.size)?;
         // Refuse a multipart body as a part. Each level of nesting could double the size of an
-        // object, and the work to read it.
+        // object, and the work to read it. A remote body can become a multipart body.
         if let NewBody::Share(body) = put.body
             && self
                 .body(body)?
-                .is_some_and(|row| row.kind == BodyKind::Parts)
+                .is_some_and(|row| matches!(row.kind, BodyKind::Parts | BodyKind::Remote(_)))
             && self.is_enforcing()?
         {
             return Err(Refusal::BodyKind { body }.into());
@@ -209,8 +210,6 @@ impl Machine<'_> {
         let mut rows = rows.into_iter();
         let mut joined = Vec::with_capacity(chosen.len());
         let mut surplus = Vec::new();
-        let mut codec = None;
-        let mut length = CompressedLength(0);
         for (number, body) in chosen {
             // Both lists are sorted by part number, so one pass finds all requested parts.
             let row = loop {
@@ -221,9 +220,6 @@ impl Machine<'_> {
                 }
             };
             let encoding = crate::compression::encoding(&*self.tables, *body)?;
-            codec = codec.or(encoding.compressed.map(|part| part.codec));
-            let part_bytes = encoding.compressed.map_or(row.size, |part| part.length.0);
-            length.0 = length.0.saturating_add(part_bytes);
             let fits = match (encoding.envelope, envelope) {
                 (Some(part), Some(whole)) => part.parent.is_like(&whole.parent),
                 (part, whole) => part.is_none() && whole.is_none(),
@@ -259,7 +255,25 @@ impl Machine<'_> {
             size: row.size,
             attributes: row.attributes,
         });
-        let body = self.put_joined(references.collect(), size)?;
+        self.put_joined_with_encoding(references.collect(), size, envelope.cloned())
+    }
+
+    /// Does the same as [`Self::put_joined`], and records the encoding that follows from the parts.
+    pub(crate) fn put_joined_with_encoding(
+        &mut self,
+        references: Vec<PartRef>,
+        size: u64,
+        envelope: Option<Envelope>,
+    ) -> Result<LogPosition, CommandError> {
+        let mut codec = None;
+        let mut length = CompressedLength(0);
+        for part in &references {
+            let compressed = crate::compression::encoding(&*self.tables, part.body)?.compressed;
+            codec = codec.or(compressed.map(|compressed| compressed.codec));
+            let part_bytes = compressed.map_or(part.size, |compressed| compressed.length.0);
+            length.0 = length.0.saturating_add(part_bytes);
+        }
+        let body = self.put_joined(references, size)?;
 
         // If any part is compressed, the whole body is marked as compressed. A reader then looks up
         // the encoding of each part.
@@ -269,7 +283,7 @@ impl Machine<'_> {
                 original_bytes: size,
                 length,
             }),
-            envelope: envelope.cloned(),
+            envelope,
         };
         self.put_encoding(body, encoding)?;
         Ok(body)
@@ -279,6 +293,16 @@ impl Machine<'_> {
     /// references to the parts.
     pub(crate) fn put_joined(
         &mut self,
+        references: Vec<PartRef>,
+        size: u64,
+    ) -> Result<LogPosition, CommandError> {
+        self.put_part_list(BodyKind::Parts, references, size)
+    }
+
+    /// Writes a body of this kind whose extents list parts, with a reference count of 1.
+    pub(crate) fn put_part_list(
+        &mut self,
+        kind: BodyKind,
         references: Vec<PartRef>,
         size: u64,
     ) -> Result<LogPosition, CommandError> {
@@ -292,7 +316,7 @@ impl Machine<'_> {
             extents += 1;
         }
         let body = BodyRow {
-            kind: BodyKind::Parts,
+            kind,
             uses: 1,
             builder: None,
             class: Default::default(),

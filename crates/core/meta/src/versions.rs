@@ -21,7 +21,7 @@ pub(crate) mod tombstones;
 
 use domain::change::{Outcome, PutObject, PutOptions, Refusal, SetVersion, VersionDetails};
 use domain::feed::ChangeKind;
-use domain::record::{ObjectName, ObjectRow};
+use domain::record::{BodyKind, ObjectName, ObjectRow};
 use domain::usage::Usage;
 use domain::version::tombstone::RemovedBy;
 use domain::version::{
@@ -412,7 +412,14 @@ impl Machine<'_> {
         }
         self.count_logical(-signed(found.row.object.size))?;
         self.count_version(name, found.at, Usage::minus, found.row.object.size)?;
-        self.drop_reference(found.row.object.body, name)
+
+        let body = found.row.object.body;
+        if let BodyKind::Remote(move_id) = self.drop_use(body, name)?
+            && self.gives_up_remote_body(move_id, body, name)?
+        {
+            self.given_up = Some(body);
+        }
+        Ok(())
     }
 
     /// Removes the row of a version.
@@ -464,6 +471,7 @@ impl Machine<'_> {
             return self.delete_current(name, attributes, None);
         };
 
+        self.check_import_may_delete(&name.bucket)?;
         let found = find(&*self.tables, name, Some(id))?;
         let object = found.as_ref().filter(|found| !found.row.info.is_marker);
         let etag = object.map(|found| found.row.object.etag.clone());
@@ -508,6 +516,8 @@ impl Machine<'_> {
         let label = Label { kind, restored };
         let feed = self.feed_with_headroom(name, label.needs())?;
         if versioning == Versioning::Never {
+            self.check_import_may_delete(&name.bucket)?;
+
             // A delete of a missing key changes nothing, so it is left out of the bucket's change
             // feed.
             let is_missing = feed.is_some() && machine::current(&*self.tables, name)?.is_none();

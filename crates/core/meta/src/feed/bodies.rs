@@ -98,6 +98,22 @@ impl Machine<'_> {
         self.put_feed(bucket, &feed)
     }
 
+    /// Makes up to [`MAX_CHANGES`] changes forget the version that they keep with this body.
+    pub(super) fn forget_kept(
+        &mut self,
+        bucket: &BucketName,
+        body: LogPosition,
+    ) -> Result<(), CommandError> {
+        let Some(mut feed) = of_bucket(&*self.tables, bucket)? else {
+            return Ok(());
+        };
+        for number in self.keepers(&feed, body, MAX_CHANGES)? {
+            let row = change(&*self.tables, bucket, &feed, number)?;
+            self.release_version(bucket, &mut feed, number, row)?;
+        }
+        self.put_feed(bucket, &feed)
+    }
+
     /// Returns the numbers of at most `limit` changes that keep a body.
     fn keepers(
         &self,

@@ -17,6 +17,7 @@ mod levels;
 mod lost_secrets;
 mod model;
 mod moves;
+mod moving;
 mod placements;
 mod policies;
 mod puts;

@@ -1,0 +1,125 @@
+//! Records the *originals*, the versions in the source of a move, that this store has taken over.
+
+use domain::change::moving::Adoption;
+use domain::moving::{MAX_BATCH, MoveRow, OriginalRow, SourceVersion};
+use domain::record::{BodyKind, ObjectName};
+use domain::{BucketName, LogPosition, ObjectKey};
+
+use super::check_text;
+use crate::limits::within;
+use crate::machine::{self, CommandError, Machine};
+use crate::tables::{StorageError, Table, Tables};
+use crate::{keys, query};
+
+/// Returns the row with the key, the id and the ETag of `version`.
+pub(super) fn find(
+    tables: &dyn Tables,
+    of: &MoveRow,
+    version: &SourceVersion,
+) -> Result<Option<OriginalRow>, StorageError> {
+    machine::get(tables, Table::Cluster, &keys::original(of.id, version))
+}
+
+/// Refuses a version whose texts are too long for the key of a row.
+pub(super) fn check(version: &SourceVersion) -> Result<(), CommandError> {
+    for text in [
+        version.key.as_str(),
+        version.listed_id(),
+        version.etag.as_str(),
+    ] {
+        check_text(text)?;
+    }
+    Ok(())
+}
+
+impl Machine<'_> {
+    /// Records that an import has taken over `version`, and applies `change` to its row.
+    pub(super) fn record_original(
+        &mut self,
+        of: &MoveRow,
+        version: &SourceVersion,
+        change: impl FnOnce(&mut OriginalRow),
+    ) -> Result<(), CommandError> {
+        let mut row = OriginalRow {
+            size: version.size,
+            modified_ms: version.modified_ms,
+            is_marker: version.is_marker,
+            recorded_at: self.at,
+            changed_at: self.at,
+            ..find(&*self.tables, of, version)?.unwrap_or_default()
+        };
+        change(&mut row);
+        self.put(Table::Cluster, &keys::original(of.id, version), &row)
+    }
+
+    /// Records those originals whose copies are still the ones that the import has seen.
+    pub(super) fn adopt_originals(
+        &mut self,
+        bucket: &BucketName,
+        of: &MoveRow,
+        adoptions: &[Adoption],
+    ) -> Result<(), CommandError> {
+        self.must_exist(bucket)?;
+        within("versions", adoptions.len(), MAX_BATCH)?;
+        for adoption in adoptions {
+            check(&adoption.version)?;
+        }
+        for adoption in adoptions {
+            self.adopt_original(bucket, of, adoption)?;
+        }
+        Ok(())
+    }
+
+    fn adopt_original(
+        &mut self,
+        bucket: &BucketName,
+        of: &MoveRow,
+        adoption: &Adoption,
+    ) -> Result<(), CommandError> {
+        let version = &adoption.version;
+        let Ok(key) = ObjectKey::parse(version.key.as_bytes()) else {
+            return Ok(());
+        };
+        let name = ObjectName {
+            bucket: bucket.clone(),
+            key,
+        };
+
+        let found = query::version(&*self.tables, &name, adoption.copy_id)?;
+        let Some(copy) = found.map(|found| found.row).filter(|copy| {
+            copy.info.is_marker == version.is_marker
+                && copy.object.size == version.size
+                && copy.object.etag == adoption.copy_etag
+        }) else {
+            return Ok(());
+        };
+        if version.is_marker {
+            return self.record_original(of, version, |_| {});
+        }
+
+        let id = copy.object.body;
+        match self.body(id)?.map(|body| body.kind) {
+            // A remote body is a copy only of the original that it names. That original has a row,
+            // but the source may have given it another time since.
+            Some(BodyKind::Remote(move_id)) => {
+                if self.names_original(move_id, id, of, version)? {
+                    self.record_original(of, version, |_| {})?;
+                }
+                Ok(())
+            }
+            Some(_) => self.record_original(of, version, |row| row.copy = Some(id)),
+            None => Ok(()),
+        }
+    }
+
+    fn names_original(
+        &self,
+        move_id: LogPosition,
+        body: LogPosition,
+        of: &MoveRow,
+        version: &SourceVersion,
+    ) -> Result<bool, CommandError> {
+        let named = self.remote_row(move_id, body)?.version;
+        Ok(keys::original(move_id, &named) == keys::original(of.id, version))
+    }
+}

@@ -74,6 +74,7 @@ pub(crate) fn describe(assessment: &Assessment, status: &ClusterStatus) -> Descr
         metadata: Some(figures::metadata(status)),
         backup: Some(figures::backup(status)),
         sites: sites::describe(&status.replication, &status.readers),
+        moves: Vec::new(),
         counts,
     };
     Description { verdict, summary }
@@ -133,6 +134,7 @@ fn data(
             None => format!("{loss}, and all copies and shards exist"),
         },
         HealthCode::Unprotected => on_one_disk(),
+        HealthCode::Moving => format!("{loss}, but some objects are only at their source"),
         HealthCode::Reduced if counts.incomplete == 0 => loss.into(),
         HealthCode::Reduced if has_one_disk(status) && status.unreachable == 0 => on_one_disk(),
         HealthCode::Reduced => format!(

@@ -3,6 +3,7 @@
 pub mod compression;
 pub mod forks;
 pub mod history;
+pub mod moving;
 pub mod storage_policy;
 pub mod summary;
 pub mod usage;

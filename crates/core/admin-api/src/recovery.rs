@@ -200,6 +200,8 @@ pub struct RecoveryPlan {
     pub unreadable_objects: u64,
     /// The names of the first hundred unreadable objects and versions.
     pub unreadable_names: Vec<String>,
+    /// Number of contents whose bytes are only at the source of a move.
+    pub remote_objects: u64,
     /// Number of objects and versions that would be dropped, because only the other of two diverged
     /// generations has them.
     pub dropped_objects: u64,

@@ -57,6 +57,10 @@ pub enum Reason {
     OnHold,
     /// A registered node has a disk of another cluster.
     OtherCluster,
+    /// The bytes of some objects are only at the source of a move.
+    OnlyAtSource,
+    /// The source of a move lacks objects that have not been fetched.
+    LostAtSource,
     /// A reason that only a later version knows.
     #[serde(other)]
     Unknown,

@@ -15,6 +15,8 @@ pub mod warning;
 
 use domain::hold::Hold;
 use domain::member::{DiskId, server_of};
+use domain::moving::MoveState;
+use domain::moving::space::DiskSpace;
 use domain::registry::NodeState;
 use domain::sentences::hold_sentence;
 use domain::view::Health;
@@ -115,6 +117,17 @@ impl NodeInfo {
     /// Returns the name of this node's server. `None` for a separate role.
     pub fn server(&self) -> Option<&str> {
         server_of(&self.addr)
+    }
+
+    /// Returns the space on the node's drive. `None` if the node does not respond.
+    pub fn space(&self) -> Option<DiskSpace> {
+        Some(DiskSpace {
+            node: self.id,
+            pool: self.pool?,
+            writable_bytes: self.writable_bytes?,
+            used_bytes: self.total_bytes?.saturating_sub(self.free_bytes?),
+            own_bytes: self.copy_bytes,
+        })
     }
 
     /// Returns the node as an input for the prediction of free space.
@@ -247,6 +260,9 @@ pub struct ClusterStatus {
     /// The replication to other sites.
     #[serde(default)]
     pub replication: crate::status::replication::ReplicationReport,
+    /// The buckets that move in from other stores.
+    #[serde(default)]
+    pub moves: Vec<MoveState>,
 }
 
 /// A backup at another site, in the status.

@@ -17,6 +17,7 @@ pub mod inventory;
 pub mod key_change;
 pub mod log_replica;
 pub mod metadata;
+pub mod moving;
 pub mod node_directory;
 pub mod pass;
 pub mod query;

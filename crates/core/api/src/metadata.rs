@@ -15,6 +15,7 @@ use domain::config::Value;
 use domain::encryption::Envelope;
 use domain::keys_version::KeysVersion;
 use domain::located::LocatedExtent;
+use domain::moving::RemoteBody;
 use domain::record::{BucketRow, ObjectName, ObjectRow, StorageError};
 use domain::urlkey::UrlKey;
 use domain::view::ClusterView;
@@ -22,7 +23,7 @@ use domain::{BucketName, ClassId, LogPosition, NodeId};
 use serde::{Deserialize, Serialize};
 
 pub use self::query::Query;
-use crate::reads::{FoundObject, FoundVersion, NO_SETTINGS, Read, ReadResponse};
+use crate::reads::{FoundContent, FoundObject, FoundVersion, NO_SETTINGS, Read, ReadResponse};
 
 /// A new lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +74,22 @@ pub struct LookupResult {
     /// The lengths of the body, if it is compressed. This field is also transmitted separately.
     #[serde(skip)]
     pub compressed: Option<Compressed>,
+    /// The original of the body, if that is remote. This field is also transmitted separately.
+    #[serde(skip)]
+    pub remote: Option<Box<RemoteBody>>,
+}
+
+impl LookupResult {
+    /// Replaces what is known about the body with a later lookup of the same body.
+    pub fn set_content(&mut self, content: FoundContent) {
+        self.index = content.index;
+        self.extents = content.extents;
+        self.class = content.class;
+        self.first = content.first;
+        self.envelope = content.envelope;
+        self.compressed = content.compressed;
+        self.remote = content.remote;
+    }
 }
 
 impl From<FoundVersion> for LookupResult {
@@ -86,6 +103,7 @@ impl From<FoundVersion> for LookupResult {
             first: found.first,
             envelope: found.envelope,
             compressed: found.compressed,
+            remote: found.remote,
         }
     }
 }

@@ -14,6 +14,7 @@ use domain::feed::replication::{FailureQuery, RuleState};
 use domain::feed::sites::{Inbound, RuleDetails};
 use domain::feed::{Cursor, KeptChange, Page, PageQuery, Reversal, Waiting};
 use domain::located::LocatedExtent;
+use domain::moving::RemoteBody;
 use domain::record::{BucketRow, ObjectName};
 use domain::usage::{Destination, UsageRow};
 use domain::version::number::VersionNumber;
@@ -25,6 +26,7 @@ use domain::{BucketName, ClassId, LogPosition, ObjectKey, Scheme};
 use serde::{Deserialize, Serialize};
 
 use crate::damage::{Damage, DamageQuery};
+use crate::moving::{MovingRead, MovingResponse};
 
 /// A request for metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,6 +122,10 @@ pub enum Read {
     /// The authors of the changes just before these cursors. At most
     /// [`MAX_CHANGES`](domain::feed::MAX_CHANGES) are read.
     ChangeAuthors(BucketName, Vec<Cursor>),
+    /// What is needed to read a body, whether or not a version still has it.
+    Content(LogPosition),
+    /// A read about the moves from other stores.
+    Moving(MovingRead),
 }
 
 /// The value of `known` for a reader that needs no bucket settings.
@@ -176,6 +182,11 @@ pub enum ReadResponse {
     CompressingRewrites(Vec<LogPosition>),
     /// To `VersionAuthors` and `ChangeAuthors`, in the order of the request.
     Authors(Vec<Option<Author>>),
+    /// In place of `Version`, for a body whose bytes are still at the source of a move.
+    RemoteVersion(Box<FoundObject>, Box<RemoteBody>),
+    /// `None` if there is no such body.
+    Content(Option<Box<FoundContent>>),
+    Moving(MovingResponse),
 }
 
 /// The response to [`Read::Redundancy`].
@@ -246,6 +257,25 @@ pub struct FoundVersion {
     /// The lengths of the body, if it is compressed. This field is also transmitted separately.
     #[serde(skip)]
     pub compressed: Option<Compressed>,
+    /// The original of the body, if that is remote. It is sent in `ReadResponse::RemoteVersion`.
+    #[serde(skip)]
+    pub remote: Option<Box<RemoteBody>>,
+}
+
+/// What is needed to read the first bytes of a body. [`FoundVersion`] explains the fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(
+    missing_docs,
+    reason = "the fields of `FoundVersion` have the same names"
+)]
+pub struct FoundContent {
+    pub index: u64,
+    pub extents: u32,
+    pub class: ClassId,
+    pub first: LocatedExtent,
+    pub envelope: Option<Envelope>,
+    pub compressed: Option<Compressed>,
+    pub remote: Option<Box<RemoteBody>>,
 }
 
 /// An access key with its secret.

@@ -155,7 +155,7 @@ pub struct Target {
     /// if it is a whole site. That of a broker begins with `kafka://`, `kafka+tls://`, `amqp://` or
     /// `amqps://`.
     pub url: String,
-    /// The accounts whose buckets may use it. `*` stands for all.
+    /// The accounts whose buckets may use it. `*` stands for all. The source of a move has none.
     pub accounts: Vec<String>,
     /// The bytes per second that a gateway sends to a replication target at most, for all rules
     /// together.
@@ -212,6 +212,11 @@ impl Target {
     /// Returns its kind, which follows from its URL.
     pub fn kind(&self) -> TargetKind {
         TargetKind::of(&self.url)
+    }
+
+    /// Returns whether it is the source of a move: another store that no account may use.
+    pub fn is_source(&self) -> bool {
+        self.kind() == TargetKind::Bucket && self.accounts.is_empty()
     }
 
     /// Returns whether the buckets of an account may use it.

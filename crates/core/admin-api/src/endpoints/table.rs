@@ -10,12 +10,14 @@
 //! - A *hold* stops all deletes on the disks. An *inventory check* compares the files on the disks
 //!   with the metadata.
 //! - A *URL key* signs the URLs of the native API.
+//! - In a *move*, a bucket takes over the objects of another store, which is its *source*.
 //! - The *Go version* is an older implementation of kvfs.
 
 use std::marker::PhantomData;
 use std::time::Duration;
 
 use api::key_change::KeyChange;
+use domain::moving::MoveState;
 use domain::registry::NodeLabels;
 use http::Method;
 
@@ -29,6 +31,7 @@ use crate::buckets::history::{
     HistoryChange, HistoryReport, NewTarget, SiteRule, Target, TargetCheck, TargetCheckOptions,
     WhichTarget,
 };
+use crate::buckets::moving::{FreeingPlan, FreeingRequest, NewMove};
 use crate::buckets::storage_policy::{PolicyJson, RewriteReport};
 use crate::buckets::summary::{BucketList, BucketPage, BucketSummary, WhichSummary};
 use crate::buckets::usage::{BucketLimit, QuotaJson, UsageQuery, UsageReport};
@@ -385,6 +388,14 @@ endpoints! {
     /// Removes the rule for all buckets of a target, and the rules that it has added.
     REMOVE_SITE_RULE: DELETE "/v1/admin/site-rules" (WhichTarget, Nothing) -> Vec<SiteRule>,
         by: Gateway;
+    /// Lists the buckets that move in from other stores.
+    MOVES: GET "/v1/admin/moves" (Nothing, Nothing) -> Vec<MoveState>, by: Gateway, needs: Monitor;
+    /// Begins the move of a bucket, so that it can have versions whose bytes are at its source.
+    BEGIN_MOVE: POST "/v1/admin/moves" (Nothing, NewMove) -> MoveState, by: Gateway,
+        example: r#"{"bucket": "photos", "source": "minio"}"#;
+    /// Plans or allows the deletes of those versions at the source that are safely here.
+    FREE_SOURCE: POST "/v1/admin/moves/freeing" (Nothing, FreeingRequest) -> FreeingPlan,
+        by: Gateway, timeout: LONG, example: r#"{"buckets": ["photos"], "generation": 1}"#;
 
     /// Lists the URL keys.
     URL_KEYS: GET "/v1/admin/urlkey" (Nothing, Nothing) -> UrlKeyList;

@@ -189,6 +189,13 @@ pub struct InventoryReport {
     pub copies_unknown: u64,
     /// Nodes that did not respond, and their errors.
     pub silent_nodes: Vec<String>,
+    /// Number of contents whose bytes were not fetched from the source of a move, and that the
+    /// source lacks. Their fetched chunks may be among the unknown copies.
+    #[serde(default)]
+    pub remote_lost: u64,
+    /// Number of such contents that have not been compared with their source yet.
+    #[serde(default)]
+    pub remote_unchecked: u64,
 }
 
 /// A finding of an inventory check that keeps deletes on hold, unless the operator overrides it.
@@ -196,6 +203,11 @@ pub struct InventoryReport {
 pub enum HoldObjection<'a> {
     /// This number of objects have lost chunks.
     LostChunks(u64),
+    /// This number of objects are neither here nor at the source of their move.
+    LostAtSource(u64),
+    /// This number of objects need the source of their move, which has not confirmed that it still
+    /// has them.
+    UncheckedSource(u64),
     /// This number of copies belong to no record, and ending the hold would delete them.
     UnknownCopies(u64),
     /// These nodes were not compared.
@@ -221,6 +233,10 @@ impl InventoryReport {
     pub fn objection(&self) -> Option<HoldObjection<'_>> {
         if self.objects_hurt > 0 {
             Some(HoldObjection::LostChunks(self.objects_hurt))
+        } else if self.remote_lost > 0 {
+            Some(HoldObjection::LostAtSource(self.remote_lost))
+        } else if self.remote_unchecked > 0 {
+            Some(HoldObjection::UncheckedSource(self.remote_unchecked))
         } else if self.copies_unknown > 0 {
             Some(HoldObjection::UnknownCopies(self.copies_unknown))
         } else if self.silent_nodes.is_empty() {
@@ -238,6 +254,20 @@ impl fmt::Display for HoldObjection<'_> {
             Self::LostChunks(objects) => {
                 let subject = counted_as(objects, "object lacks", "objects lack");
                 write!(f, "{subject} chunks that no node has")
+            }
+            Self::LostAtSource(objects) => {
+                let subject = counted_as(objects, "object is", "objects are");
+                write!(
+                    f,
+                    "{subject} missing both in this metadata and at the source of a move"
+                )
+            }
+            Self::UncheckedSource(objects) => {
+                let subject = counted_as(objects, "object has", "objects have");
+                write!(
+                    f,
+                    "{subject} not been compared with the source of a move yet"
+                )
             }
             Self::UnknownCopies(copies) => {
                 let subject = counted_as(copies, "copy belongs", "copies belong");
@@ -308,6 +338,10 @@ mod tests {
             shown(&report).unwrap(),
             "2 copies belong to no object of this metadata"
         );
+        report.remote_unchecked = 3;
+        assert_eq!(report.objection(), Some(HoldObjection::UncheckedSource(3)));
+        report.remote_lost = 1;
+        assert_eq!(report.objection(), Some(HoldObjection::LostAtSource(1)));
         report.objects_hurt = 1;
         assert_eq!(
             shown(&report).unwrap(),

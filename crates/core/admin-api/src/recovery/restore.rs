@@ -217,6 +217,12 @@ pub struct RestorePlan {
     pub unreadable_objects: u64,
     /// The names of the first hundred of them.
     pub unreadable_names: Vec<String>,
+    /// Number of contents in the restore point whose bytes are only at the source of a move.
+    pub remote_objects: u64,
+    /// Number of these that the source lacks, or could not be asked for.
+    pub remote_missing: u64,
+    /// The names of the first hundred of them.
+    pub remote_missing_names: Vec<String>,
     /// The bytes that must be copied from the target, without copies and parity.
     pub missing_bytes: u64,
     /// The space that those bytes take on the disks.

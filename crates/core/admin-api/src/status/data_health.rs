@@ -36,6 +36,8 @@ pub enum HealthCode {
     Unreadable,
     /// The server that has received the request cannot reach a leader.
     Unavailable,
+    /// Nothing is known to be missing, but some bytes are only at the source of a move.
+    Moving,
     /// Nothing is known to be missing, but not everything was compared yet.
     #[default]
     #[serde(other)]
@@ -51,6 +53,7 @@ impl HealthCode {
             Self::Reduced => "reduced",
             Self::Unreadable => "unreadable",
             Self::Unavailable => "unavailable",
+            Self::Moving => "moving",
             Self::Checking => "checking",
         }
     }

@@ -39,6 +39,9 @@ pub struct HealthSummary {
     /// without a rule. Empty if no bucket has a replication rule.
     #[serde(default)]
     pub sites: Vec<String>,
+    /// The progress of the buckets that move in from other stores, and what remains to be done.
+    #[serde(default)]
+    pub moves: Vec<String>,
     /// The numbers in these sentences.
     pub counts: HealthCounts,
 }

@@ -223,6 +223,16 @@ pub enum WarningCode {
     /// The access key with which commands on the servers sign their S3 requests was removed or
     /// disabled.
     BuiltInKey,
+    /// A move from another store does not advance, because of its source or a lack of space.
+    MoveWaits,
+    /// The source of a move lacks objects whose bytes have not been fetched.
+    SourceLacksData,
+    /// A lifecycle rule at the source of a move can delete objects before they are fetched.
+    SourceExpires,
+    /// The store has stopped deleting at the source of a move, until the operator allows it again.
+    FreeingStopped,
+    /// All bytes of a move are fetched, but switching its source off would lose something.
+    MoveIncomplete,
     /// A kind that only a later version knows.
     #[serde(other)]
     Unknown,
@@ -230,7 +240,7 @@ pub enum WarningCode {
 
 impl WarningCode {
     /// All kinds that this version reports, with their names in JSON and metrics.
-    pub const ALL: [(Self, &str); 34] = [
+    pub const ALL: [(Self, &str); 39] = [
         (Self::CoordinatorDown, "coordinator-down"),
         (Self::CoordinatorFull, "coordinator-full"),
         (Self::CoordinatorDiffers, "coordinator-differs"),
@@ -265,6 +275,11 @@ impl WarningCode {
         (Self::DataRestoreNeeded, "fill-needed"),
         (Self::RulesPaused, "rules-paused"),
         (Self::BuiltInKey, "built-in-key"),
+        (Self::MoveWaits, "move-waits"),
+        (Self::SourceLacksData, "source-lacks-data"),
+        (Self::SourceExpires, "source-expires"),
+        (Self::FreeingStopped, "freeing-stopped"),
+        (Self::MoveIncomplete, "move-incomplete"),
     ];
 
     /// Returns its name in JSON and metrics.

@@ -16,6 +16,9 @@ use domain::encryption::{BucketEncryption, Envelope};
 use domain::feed::replication::{FailureQuery, RuleState};
 use domain::feed::sites::{Inbound, RuleDetails};
 use domain::feed::{Cursor, KeptChange, Page, PageQuery, Reversal, Waiting};
+use domain::moving::freeing::{VerdictQuery, Verdicts};
+use domain::moving::space::FetchSpace;
+use domain::moving::{MoveState, RemoteBody, RemotePage};
 use domain::record::ObjectName;
 use domain::usage::{Destination, UsageRow};
 use domain::version::number::VersionNumber;
@@ -25,9 +28,10 @@ use domain::{BucketName, LogPosition, ObjectKey};
 
 use super::{MetaError, Metadata};
 use crate::damage::{Damage, DamageQuery};
+use crate::moving::{MovingRead, MovingResponse};
 use crate::reads::{
-    BodyRedundancy, ClusterFacts, Credential, FoundBucket, FoundObject, MAX_BUCKETS, Read,
-    ReadResponse,
+    BodyRedundancy, ClusterFacts, Credential, FoundBucket, FoundContent, FoundObject, MAX_BUCKETS,
+    Read, ReadResponse,
 };
 
 /// A read of the metadata whose result is a `T`.
@@ -95,6 +99,7 @@ queries! {
     version(name: ObjectName, id: Option<VersionId>, known: Option<LogPosition>) -> FoundObject:
         Read::Version { name, id, known },
         Version(found) => *found,
+        RemoteVersion(found, remote) => with_original(*found, remote),
         EncryptedVersion(found, envelope) => with_encoding(*found, encrypted(envelope)),
         CompressedVersion(found, encoding) => with_encoding(*found, encoding);
 
@@ -201,6 +206,7 @@ queries! {
     kept_version(bucket: BucketName, place: Cursor) -> FoundObject:
         Read::KeptVersion(bucket, place),
         Version(found) => *found,
+        RemoteVersion(found, remote) => with_original(*found, remote),
         EncryptedVersion(found, envelope) => with_encoding(*found, encrypted(envelope)),
         CompressedVersion(found, encoding) => with_encoding(*found, encoding);
 
@@ -240,6 +246,30 @@ queries! {
     /// gateway with this lease (its session with the coordinators) has the turn.
     lifecycle_turn(lease: LogPosition, is_wanted: bool) -> bool:
         Read::LifecycleTurn(lease, is_wanted), LifecycleTurn(found) => found;
+
+    /// Reads what is needed to read a body. `None` if the body is gone.
+    content(body: LogPosition) -> Option<FoundContent>:
+        Read::Content(body), Content(found) => found.map(|found| *found);
+
+    /// Reads the states of all moves from other stores.
+    moves() -> Vec<MoveState>:
+        Read::Moving(MovingRead::States), Moving(MovingResponse::States(found)) => found;
+
+    /// Reads the next remote bodies of a move. With `for_lease`, it leaves out those whose fetch
+    /// another lease has claimed.
+    remote_bodies(bucket: BucketName, after: Option<LogPosition>, for_lease: Option<LogPosition>)
+        -> RemotePage:
+        Read::Moving(MovingRead::Bodies { bucket, after, for_lease }),
+        Moving(MovingResponse::Bodies(found)) => found;
+
+    /// Reads what this store has of some versions of a move's source.
+    verdicts(wanted: VerdictQuery) -> Verdicts:
+        Read::Moving(MovingRead::Verdicts(wanted)),
+        Moving(MovingResponse::Verdicts(found)) => found;
+
+    /// Reads the space that fetches may use.
+    fetch_space() -> FetchSpace:
+        Read::Moving(MovingRead::Space), Moving(MovingResponse::Space(found)) => found;
 }
 
 fn encrypted(envelope: Envelope) -> Encoding {
@@ -247,6 +277,14 @@ fn encrypted(envelope: Envelope) -> Encoding {
         compressed: None,
         envelope: Some(envelope),
     }
+}
+
+fn with_original(mut found: FoundObject, remote: Box<RemoteBody>) -> FoundObject {
+    if let Some(version) = &mut found.version {
+        version.envelope.clone_from(&remote.envelope);
+        version.remote = Some(remote);
+    }
+    found
 }
 
 fn with_encoding(mut found: FoundObject, encoding: Encoding) -> FoundObject {

@@ -197,6 +197,7 @@ impl Coordinator {
             notes: Vec::new(),
             readers: Vec::new(),
             replication,
+            moves: meta::moving::states(tables)?,
             offsite: offsite.into_iter().map(|backup| backup.info).collect(),
             log_replicas: self.core.log_replicas.current_report(),
             backup_age_seconds: backup_age.map(|age| age.as_secs()),

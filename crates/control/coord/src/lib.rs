@@ -37,6 +37,7 @@ mod leases;
 mod levels;
 mod log_replicas;
 mod metadata;
+mod moving;
 mod nodes;
 mod offsite;
 mod repair;

@@ -8,9 +8,10 @@ use api::metadata::{
     BUSY_CLIENTS, Changed, FoundExtent, Grant, ListPage, ListQuery, MAX_BUCKETS, MAX_LIST,
     MetaError, Metadata, Seen, VIEW_POLL,
 };
-use api::reads::{self, FoundBucket, FoundObject, FoundVersion, Read, ReadResponse};
+use api::reads::{self, FoundBucket, FoundContent, FoundObject, FoundVersion, Read, ReadResponse};
 use async_trait::async_trait;
 use consensus::Snapshot;
+use domain::change::moving::{MoveChange, MoveStep};
 use domain::change::site::{SiteChange, SiteStep};
 use domain::change::{Change, ChangeOptions, FeedChange, Renewal, Session};
 use domain::compression::Encoding;
@@ -22,11 +23,12 @@ use domain::record::{BodyKind, BucketRow};
 use domain::urlkey::UrlKey;
 use domain::version::ListRequest;
 use domain::view::ClusterView;
-use domain::{BucketName, ClassId, LogPosition, NodeId, ObjectKey};
+use domain::{BucketName, LogPosition, NodeId, ObjectKey};
 use meta::{Command, Reply, Tables, authors, query, sites, usage};
 
 use crate::core::Core;
 use crate::leases::lifecycle_turn;
+use crate::moving;
 use crate::service::Coordinator;
 
 #[async_trait]
@@ -218,11 +220,20 @@ impl Coordinator {
         // nodes have not seen newer metadata. The command need not name the term: if this
         // coordinator leads again in the next term, its metadata is still the newest.
         self.core.term()?;
-        let is_setting = matches!(command.change(), Some(Change::SetBucket { .. }));
+        let is_setting = matches!(
+            command.change(),
+            Some(
+                Change::SetBucket { .. }
+                    | Change::Move(MoveChange {
+                        step: MoveStep::Begin { .. },
+                        ..
+                    })
+            )
+        );
         let proposed = self.core.propose(command).await?;
         if is_setting {
-            // Tell the gateways about a new default encryption at once. If this refresh fails, the
-            // next probe tells them.
+            // Tell the gateways about a new default encryption or a new move at once. If this
+            // refresh fails, the next probe tells them.
             self.core.refresh_view().await.ok();
         }
         match proposed {
@@ -297,14 +308,7 @@ impl Coordinator {
                 let now_ms = self.core.clock.wall_ms();
                 ReadResponse::FeedBegan(meta::feed::began_ms(tables, bucket, now_ms)?)
             }
-            Read::List(bucket, browse) => {
-                let limit = browse.limit.min(MAX_LIST);
-                let browse = ListRequest {
-                    limit,
-                    ..browse.clone()
-                };
-                ReadResponse::List(query::browse(tables, bucket, &browse)?)
-            }
+            Read::List(bucket, browse) => list_page(tables, bucket, browse)?,
             Read::Upload(name, id) => ReadResponse::Upload(query::upload(tables, name, *id)?),
             Read::Parts(upload) => ReadResponse::Parts(query::parts(tables, *upload)?),
             Read::PartsOfBody(id) => parts_of_body(tables, *id)?,
@@ -358,6 +362,10 @@ impl Coordinator {
             Read::VersionAuthors(bucket, versions) => version_authors(tables, bucket, versions)?,
             Read::ChangeAuthors(bucket, cursors) => change_authors(tables, bucket, cursors)?,
             Read::Credentials => ReadResponse::Credentials(self.core.open_credentials(tables)?),
+            Read::Content(id) => {
+                ReadResponse::Content(self.core.content(tables, *id)?.map(Box::new))
+            }
+            Read::Moving(read) => ReadResponse::Moving(moving::respond(&self.core, tables, read)?),
         })
     }
 
@@ -375,7 +383,11 @@ impl Coordinator {
         let compressed = version
             .as_mut()
             .and_then(|version| version.compressed.take());
+        let remote = version.as_mut().and_then(|version| version.remote.take());
         let found = Box::new(FoundObject { bucket, version });
+        if let Some(remote) = remote {
+            return Ok(ReadResponse::RemoteVersion(found, remote));
+        }
         if compressed.is_some() {
             let encoding = Encoding {
                 compressed,
@@ -388,6 +400,18 @@ impl Coordinator {
             None => ReadResponse::Version(found),
         })
     }
+}
+
+fn list_page(
+    tables: &dyn Tables,
+    bucket: &BucketName,
+    browse: &ListRequest,
+) -> Result<ReadResponse, MetaError> {
+    let browse = ListRequest {
+        limit: browse.limit.min(MAX_LIST),
+        ..browse.clone()
+    };
+    Ok(ReadResponse::List(query::browse(tables, bucket, &browse)?))
 }
 
 fn version_authors(
@@ -422,7 +446,8 @@ fn parts_of_body(tables: &dyn Tables, id: LogPosition) -> Result<ReadResponse, M
         }
         return Ok(ReadResponse::CompressedParts(encoded));
     }
-    if whole.envelope.is_none() {
+    // The parts of a remote body have no bodies yet, and so no envelopes.
+    if whole.envelope.is_none() || matches!(body.kind, BodyKind::Remote(_)) {
         return Ok(ReadResponse::PartsOfBody(parts));
     }
     let mut encrypted = Vec::with_capacity(parts.len());
@@ -449,6 +474,7 @@ fn redundancy(tables: &dyn Tables, body: LogPosition) -> Result<reads::BodyRedun
                 let parts = query::parts_of_body(tables, id, &body)?;
                 open.extend(parts.iter().map(|part| part.body));
             }
+            BodyKind::Remote(_) => {}
             BodyKind::Stripes(scheme) if found.schemes.contains(&scheme) => {}
             BodyKind::Stripes(scheme) => found.schemes.push(scheme),
             BodyKind::Chunks => {
@@ -502,28 +528,57 @@ impl Core {
         found: query::FoundRow,
         with_body: bool,
     ) -> Result<FoundVersion, MetaError> {
-        let (body, first) = if found.row.info.is_marker || !with_body {
-            (None, None)
+        let id = found.row.object.body;
+        let content = if found.row.info.is_marker || !with_body {
+            encoding_only(tables, id)?
         } else {
-            let layout = self.layout_at(tables, tables.cluster()?.map_or(0, |row| row.epoch))?;
-            let stored = query::body_with_extent(tables, &layout, found.row.object.body, 0)?;
-            let (body, first) = stored.ok_or_else(|| MetaError::Failed {
+            self.content(tables, id)?.ok_or_else(|| MetaError::Failed {
                 reason: format!("the version at {} points at no body", found.at),
-            })?;
-            (Some(body), first)
+            })?
         };
-        let encoding = query::encoding(tables, found.row.object.body)?;
+
         Ok(FoundVersion {
-            index: tables.index(),
+            index: content.index,
             at: found.at,
-            extents: body.as_ref().map_or(0, |body| body.extents),
-            class: body.map_or(ClassId::default(), |body| body.class),
-            first: first.unwrap_or_default(),
-            envelope: encoding.envelope,
-            compressed: encoding.compressed,
+            extents: content.extents,
+            class: content.class,
+            first: content.first,
+            envelope: content.envelope,
+            compressed: content.compressed,
+            remote: content.remote,
             row: found.row,
         })
     }
+
+    /// Returns what is needed to read the first bytes of a body, if it exists.
+    fn content(
+        &self,
+        tables: &Snapshot,
+        id: LogPosition,
+    ) -> Result<Option<FoundContent>, MetaError> {
+        let layout = self.layout_at(tables, tables.cluster()?.map_or(0, |row| row.epoch))?;
+        let Some((body, first)) = query::body_with_extent(tables, &layout, id, 0)? else {
+            return Ok(None);
+        };
+        Ok(Some(FoundContent {
+            extents: body.extents,
+            class: body.class,
+            first: first.unwrap_or_default(),
+            remote: meta::moving::remote_body(tables, id, &body)?.map(Box::new),
+            ..encoding_only(tables, id)?
+        }))
+    }
+}
+
+/// Returns how a body is compressed or encrypted, without the locations of its bytes.
+fn encoding_only(tables: &Snapshot, id: LogPosition) -> Result<FoundContent, MetaError> {
+    let encoding = query::encoding(tables, id)?;
+    Ok(FoundContent {
+        index: tables.index(),
+        envelope: encoding.envelope,
+        compressed: encoding.compressed,
+        ..FoundContent::default()
+    })
 }
 
 /// Returns whether a change adds rows. A nearly full disk keeps its last free space for changes
@@ -554,6 +609,13 @@ fn adds_rows(change: &Change) -> bool {
                 ..
             })
             | Change::Rewrite(_)
+            | Change::Move(MoveChange {
+                step: MoveStep::Begin { .. }
+                    | MoveStep::Adopt(_)
+                    | MoveStep::Complete { .. }
+                    | MoveStep::StagePart { .. },
+                ..
+            })
             | Change::Feed(
                 FeedChange::Put(..)
                     | FeedChange::Set { .. }

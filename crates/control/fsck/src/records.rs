@@ -330,6 +330,8 @@ impl Records {
                 let parts = decode::<PartExtent>(value)?.parts;
                 body.parts.extend(parts.iter().map(|part| part.body));
             }
+            // These extents only give the lengths of parts that have no bodies yet.
+            BodyKind::Remote(_) => {}
         }
         Some(())
     }

@@ -117,6 +117,7 @@ pub fn name_of(change: &Change) -> Cow<'static, str> {
         Change::PutBackup(_) | Change::PutBackupLog { .. } => "a backup".into(),
         Change::Convert { .. } => "convert to stripes".into(),
         Change::Rewrite(_) => "a rewrite".into(),
+        Change::Move(_) => "a step of a move".into(),
         Change::CopyOntoItself { put, .. } => format!("put {}", text_of(&put.put.name)).into(),
         Change::Dated { .. } => "an imported version".into(),
         Change::Replica(_) => "a version from another site".into(),

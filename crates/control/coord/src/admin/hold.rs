@@ -35,9 +35,16 @@ const PAGE: usize = 1024;
 /// Returns the result of the last inventory check, and the current hold.
 pub(crate) async fn report(core: &Core) -> Result<InventoryReport, AdminError> {
     let hold = present_hold(core).await?;
+    let moves = meta::moving::states(&core.read().await?)?;
     let mut report = core.backups.inventory_check.lock().clone();
     report.hold = hold.as_ref().map(StoredHold::to_string);
     report.delete_hold = hold.as_ref().map(StoredHold::hold);
+
+    // Restored metadata can name originals that were freed since. Their fetched chunks then have no
+    // record, and are the only copies. Gateways compare the remote bodies with their sources.
+    report.remote_lost = moves.iter().map(|state| state.lost.count).sum();
+    let unchecked = moves.iter().filter(|state| state.needs_comparison);
+    report.remote_unchecked = unchecked.map(|state| state.remote.count).sum();
     Ok(report)
 }
 
@@ -119,6 +126,15 @@ fn objection(report: &InventoryReport, force: bool) -> Option<String> {
             "Restore a later backup, or remove these objects. With --force, deletes are allowed \
              anyway: the objects stay unreadable, and all chunks that the metadata does not know \
              are deleted permanently"
+        }
+        HoldObjection::LostAtSource(_) => {
+            "If they were fetched and freed after this backup, restore a later one. With --force, \
+             deletes are allowed anyway, and any chunks of these objects are deleted permanently"
+        }
+        HoldObjection::UncheckedSource(_) => {
+            "The servers are comparing them, and `kvfs status` says if the source does not \
+             respond. Run this command again when they have finished. With --force, deletes are \
+             allowed at once, and objects that the source lacks are lost permanently"
         }
         HoldObjection::UnknownCopies(_) => {
             "They were written after the backup, for objects or for other backups. If objects are \

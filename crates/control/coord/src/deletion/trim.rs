@@ -1,5 +1,6 @@
 //! Removes expired changes from the feeds. A feed is the ordered list of a bucket's changes. This
-//! loop only proposes the command, and the state machine decides which changes have expired.
+//! loop only proposes the command, and the state machine decides which changes have expired. In the
+//! same way, it removes the rows of moves from other stores that have ended.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +38,9 @@ async fn trim_all(core: &Core) -> Result<bool, MetaError> {
             let feed = row.id;
             commands.push(Command::TrimFeed { bucket, feed });
         }
+    }
+    if meta::moving::has_ended_moves(&tables)? {
+        commands.push(Command::SweepMoves);
     }
     drop(tables);
 

@@ -5,6 +5,7 @@ use api::{ErrorCode, MetaError};
 use datapath::{ReadError, WriteError};
 use domain::change::Refusal;
 use domain::feed::Problem;
+use domain::moving::{MoveRefusal, SourceError};
 use domain::quorum::QuorumError;
 use platform::pace::TooSlow;
 
@@ -136,6 +137,10 @@ pub enum ObjectError {
     /// The access keys have changed since the request began, and now give it different permissions.
     #[error("the key of the request was removed or changed")]
     Revoked,
+    /// The bytes of the object are still at the source of a move, and cannot be read there. Clients
+    /// see this message, so it leaves out the source's address and response.
+    #[error("the object has not been fetched from its source yet, which {}", .0.summary())]
+    Source(SourceError),
 }
 
 impl From<MetaError> for ObjectError {
@@ -217,6 +222,9 @@ impl ObjectError {
             Self::Key(_) => ErrorCode::BadArgument,
             Self::Forged | Self::Undecodable(_) => ErrorCode::Internal,
             Self::Revoked => ErrorCode::Unsigned,
+            // The object exists, so its loss at the source must not look like a missing key.
+            Self::Source(SourceError::Lost(_) | SourceError::Corrupt) => ErrorCode::Internal,
+            Self::Source(_) => ErrorCode::Unavailable,
         }
     }
 }
@@ -237,6 +245,16 @@ fn code_of_refusal(refusal: &Refusal) -> ErrorCode {
             Problem::NotOwner => ErrorCode::Forbidden,
             Problem::OldGateway => ErrorCode::Unavailable,
             Problem::Missing | Problem::Gone | Problem::Invalid => ErrorCode::BadRequest,
+        },
+        Refusal::Move(refusal) => match refusal {
+            MoveRefusal::OldRelease(_) | MoveRefusal::NotFetched => ErrorCode::Unavailable,
+            MoveRefusal::NotRemote => ErrorCode::Conflict,
+            MoveRefusal::MovedIn => ErrorCode::Forbidden,
+            MoveRefusal::NoSource(_)
+            | MoveRefusal::OtherSource(_)
+            | MoveRefusal::NoMove
+            | MoveRefusal::Invalid(_)
+            | MoveRefusal::SourceRules => ErrorCode::BadArgument,
         },
         Refusal::LeaseGone
         | Refusal::NotEncrypted

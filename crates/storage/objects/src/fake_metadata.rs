@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 
 use api::metadata::{Changed, FoundExtent, Grant, ListPage, ListQuery, LookupResult, Seen};
-use api::reads::{ClusterFacts, Read, ReadResponse};
+use api::reads::{ClusterFacts, FoundContent, Read, ReadResponse};
 use api::{ChunkStore, MetaError, Metadata};
 use async_trait::async_trait;
 use datapath::Connect;
@@ -35,6 +35,8 @@ pub(crate) enum Fault {
 pub(crate) struct FakeMetadata {
     /// The result of each lookup.
     pub found: Mutex<Option<LookupResult>>,
+    /// The result of each lookup of a body by its id.
+    pub content: Mutex<Option<FoundContent>>,
     /// The nodes. A view with revision 0 is never sent.
     pub view: Mutex<ClusterView>,
     /// The current fault.
@@ -152,6 +154,9 @@ impl Metadata for FakeMetadata {
                 gateway_level: LEVEL,
                 clock: Default::default(),
             })),
+            Read::Content(_) => Ok(ReadResponse::Content(
+                self.content.lock().clone().map(Box::new),
+            )),
             _ => Err(unavailable()),
         }
     }

@@ -21,6 +21,7 @@
 mod compressed;
 mod healing;
 mod popular;
+mod remote;
 mod streaming;
 
 use std::ops::Range;
@@ -31,10 +32,12 @@ use api::Query;
 use api::metadata::LookupResult;
 use api::reads::{FoundBucket, FoundObject, NO_SETTINGS};
 use bytes::Bytes;
+use domain::change::Refusal;
 use domain::encryption::{ClientKey, Encryption, Envelope, Parent};
 use domain::feed::Cursor;
 use domain::form::BodyLength;
 use domain::located::LocatedExtent;
+use domain::moving::MoveRefusal;
 use domain::policy::Redundancy;
 use domain::record::{ObjectName, ObjectRow};
 use domain::version::{PartRef, VersionId, VersionRow};
@@ -309,6 +312,9 @@ impl ObjectReader {
             }
             let (objects, body) = (&self.objects, self.found.row.body);
             let wanted = objects.resolve_policy(bucket, Redundancy::AsConfigured, None)?;
+            if let Some(remote) = self.remote() {
+                return Ok((objects.rule_of_fetch(remote)? == wanted.rule()).then_some(body));
+            }
             let found = objects.query(Query::redundancy(body)).await?;
             Ok(wanted.is_met_by(&found).then_some(body))
         })
@@ -353,6 +359,12 @@ impl ObjectReader {
 
             let parts = objects.query(Query::encoded_parts(id.body)).await?;
             let list = Arc::new(PartList::encoded(parts));
+
+            // The parts of a remote body get their bodies with its fetch, so the list would become
+            // outdated in the cache.
+            if self.remote().is_some() {
+                return Ok(list);
+            }
             if self.envelope().is_some() && list.envelopes.len() != list.parts().len() {
                 return Err(ObjectError::Forged);
             }
@@ -363,6 +375,9 @@ impl ObjectReader {
 
     /// Returns the bytes in `range` as a stream. Reads the first bytes before it returns.
     pub fn read(&self, range: Range<u64>) -> BoxFuture<'_, Result<ObjectBody, ObjectError>> {
+        if self.remote().is_some() {
+            return Box::pin(self.read_remote(range));
+        }
         match self.found.compressed {
             Some(compressed) => Box::pin(self.read_compressed(compressed, range)),
             None => self.read_payload(range),
@@ -388,6 +403,9 @@ impl ObjectReader {
     /// Returns the parts of the object, or its single body, with their lengths as stored on the
     /// nodes.
     pub(crate) async fn stored_bodies(&self) -> Result<Vec<PartRef>, ObjectError> {
+        if self.remote().is_some() {
+            return Err(Refusal::Move(MoveRefusal::NotFetched).into());
+        }
         let mut bodies = self.part_list().await?.payload().parts().to_vec();
         if bodies.is_empty() {
             bodies.push(PartRef {
@@ -439,7 +457,10 @@ impl ObjectReader {
     }
 
     fn has_parts(&self) -> bool {
-        self.found.row.size > 0 && self.found.first.references() == 0
+        match self.remote() {
+            Some(remote) => remote.has_parts,
+            None => self.found.row.size > 0 && self.found.first.references() == 0,
+        }
     }
 
     async fn read_encrypted(

@@ -27,6 +27,7 @@ mod late;
 pub mod lease;
 mod lookups;
 mod memory;
+mod moving;
 mod named_keys;
 mod options_support;
 mod part_lists;
@@ -53,6 +54,7 @@ pub use get::{
 };
 pub use key_check::{Credentials, KeyCheck};
 pub use keys::FollowedKeys;
+pub use moving::{FetchPart, FetchedBytes, StagedPart};
 pub use part_lists::PartList;
 pub use policy::ResolvedPolicy;
 pub use put::{Api, BodyHash, BodyRequest, PutDone, PutRequest, StoredBody};

@@ -176,6 +176,7 @@ mod tests {
         LookupResult {
             envelope: None,
             compressed: None,
+            remote: None,
             index: version,
             version: at,
             row,

@@ -5,6 +5,7 @@
 use api::reads::BodyRedundancy;
 use domain::chunking::ChunkMode;
 use domain::form::{BodyLength, Form, Rule};
+use domain::moving::RemoteBody;
 use domain::policy::{Redundancy, StoragePolicy};
 use domain::quorum::{self, QuorumError};
 use domain::redundancy::COPIED_BYTES;
@@ -147,9 +148,15 @@ impl Objects {
         self.resolve(policy, self.chosen_scheme(policy), keep, write_quorum)
     }
 
-    /// Does the same for the native API, but ignores the scheme that the store has chosen. That
-    /// API's responses and ETags reveal how an object is stored, so they would change when the
-    /// store switches its scheme.
+    /// Returns the redundancy that a remote body gets if it is fetched now.
+    pub(crate) fn rule_of_fetch(&self, remote: &RemoteBody) -> Result<Rule, ObjectError> {
+        let policy = self.resolve_policy(&remote.bucket, Redundancy::AsConfigured, None)?;
+        Ok(policy.rule())
+    }
+
+    /// Does the same as [`Self::resolve_policy`] for the native API, but ignores the scheme that
+    /// the store has chosen. That API's responses and ETags reveal how an object is stored, so they
+    /// would change when the store switches its scheme.
     pub fn resolve_native_policy(
         &self,
         bucket: &BucketName,

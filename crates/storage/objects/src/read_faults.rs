@@ -1,5 +1,8 @@
 //! Tests of reads from nodes that fail in the middle of a chunk, and of reads from the cache.
 
+#[cfg(test)]
+mod remote;
+
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -118,6 +121,7 @@ impl Stored {
         *meta.found.lock() = Some(LookupResult {
             envelope: None,
             compressed,
+            remote: None,
             index: 1,
             version: LogPosition(1),
             row: ObjectRow {

@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::metadata::{Changed, ListPage, ListQuery, RESPONSE_WITHIN};
+use api::moving::Sources;
 use api::reads::{Read, ReadResponse};
 use api::{MetaError, Metadata, Query};
 use datapath::{Connect, LateAck, Nodes};
@@ -163,6 +164,7 @@ pub(crate) struct Inner {
     pub keys: platform::sync::Mutex<Option<KnownKeys>>,
     pub peer_keys: platform::sync::Mutex<PeerKeys>,
     pub secret_risk: OnceLock<SecretRisk>,
+    pub sources: OnceLock<Arc<dyn Sources>>,
     /// The newest version of the access and KMS keys that any response has reported. The version in
     /// the view can be older.
     pub newest_keys: platform::sync::Mutex<KeysVersion>,
@@ -235,6 +237,7 @@ impl Objects {
             keys: platform::sync::Mutex::default(),
             peer_keys: platform::sync::Mutex::default(),
             secret_risk: OnceLock::new(),
+            sources: OnceLock::new(),
             newest_keys: platform::sync::Mutex::default(),
             view,
             _background: background,

@@ -165,6 +165,11 @@ impl Reader {
         self.0.body_for(bucket, encryption).await.map_err(refused)
     }
 
+    /// Returns whether the bytes are still at the source of a move.
+    pub fn is_remote(&self) -> bool {
+        self.0.remote().is_some()
+    }
+
     /// Returns the envelope (the salt and the name of the parent key), if the content is encrypted.
     pub fn envelope(&self) -> Option<&Envelope> {
         self.0.envelope()

@@ -94,12 +94,13 @@ impl Store {
     ) -> Result<Part> {
         let upload = position(id)?;
         // Set a range where the part must not share the source's stored bytes, because a range is
-        // always copied. A part cannot consist of parts, so a multipart source is copied. Encrypted
-        // bytes are copied too, so that each part has a salt of its own.
+        // always copied. A part can neither consist of parts nor be remote, so such a source is
+        // copied. Encrypted bytes are copied too, so that each part has a salt of its own.
         if let Content::Copy { source, range } = &mut content
             && range.is_none()
             && (source.object.size == 0
                 || encryption.is_some()
+                || source.content.is_remote()
                 || !source.content.parts().await?.is_empty())
         {
             *range = Some(0..source.object.size);

@@ -144,6 +144,9 @@ impl ObjectReader {
             return Ok(Damage::Readable);
         }
 
+        if self.remote().is_some_and(|remote| remote.loss.is_some()) {
+            return Ok(Damage::Unavailable);
+        }
         let view = self.objects.view();
         let down = view.nodes.iter().filter(|node| node.health == Health::Down);
         let wanted = DamageQuery {

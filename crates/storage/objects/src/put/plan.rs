@@ -1,20 +1,30 @@
 //! Decides how a body is stored: whether it may be compressed, whether it gets copies or stripes,
-//! and how many of those must be durable. Uploads, replicas and rewrites all get their plan here.
+//! and how many of those must be durable. Uploads, replicas, rewrites and fetches all get their
+//! plan here.
+
+use std::time::Duration;
 
 use datapath::Spread;
-use domain::Scheme;
 use domain::chunking::ChunkMode;
 use domain::form::{BodyLength, Form, Rule};
-use domain::packets;
+use domain::policy::Redundancy;
 use domain::redundancy::COPIED_BYTES;
 use domain::view::Health;
+use domain::{BucketName, Scheme, packets};
 
-use super::{BodyRequest, Replication};
+use super::{Api, BodyRequest, Replication};
 use crate::error::ObjectError;
 use crate::fallback::Fallback;
 use crate::service::Objects;
 
-/// What the request of a body does not say if that body replaces an existing one.
+/// A body that replaces a fully redundant one needs all its shards durable. No client waits, so
+/// slow disks get more time.
+const SPREAD: Spread = Spread::Complete {
+    within: Duration::from_secs(15),
+};
+
+/// What the request of a body does not say if that body replaces an existing one, or an original at
+/// the source of a move.
 #[derive(Clone, Copy)]
 pub(crate) struct Rewriting {
     /// The rule of the bucket when the rewrite began.
@@ -24,8 +34,27 @@ pub(crate) struct Rewriting {
     /// Whether the bytes may be compressed. Otherwise they are stored as they are, because they may
     /// already be compressed or encrypted.
     pub may_compress: bool,
-    /// How the shards must be spread over the failure domains.
-    pub spread: Spread,
+}
+
+impl Rewriting {
+    /// Returns the request for `length` bytes without encryption. It names the redundancy, so that
+    /// stripes never fall back to copies.
+    pub fn request(&self, bucket: &BucketName, length: u64) -> BodyRequest {
+        let (keep, chunk_mode) = match self.rule.long {
+            Form::Copies(copies) => (Redundancy::Copies(copies), None),
+            Form::Stripes(scheme) => (Redundancy::Stripes(scheme), Some(ChunkMode::Fixed)),
+        };
+        BodyRequest {
+            bucket: bucket.clone(),
+            length: Some(length),
+            keep,
+            write_quorum: None,
+            chunk_mode,
+            encryption: None,
+            hash: None,
+            api: Api::S3,
+        }
+    }
 }
 
 /// How a body is stored.
@@ -98,7 +127,7 @@ impl Objects {
             }
             None => Fallback::default(),
         };
-        if let Some(rewriting) = rewriting {
+        if rewriting.is_some() {
             // The old body has its full redundancy, so all copies of the new one must be durable.
             let copies = scheme.map_or(replication.copies, Scheme::small_copies);
             let view = self.view();
@@ -107,7 +136,7 @@ impl Objects {
             let all = up.take(copies.into()).count() as u8;
             replication.quorum = replication.quorum.max(all);
             fallback.quorum = fallback.quorum.map(|quorum| quorum.max(all));
-            fallback.spread = rewriting.spread;
+            fallback.spread = SPREAD;
         }
         Ok(Plan {
             compressible,

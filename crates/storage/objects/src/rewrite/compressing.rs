@@ -205,7 +205,8 @@ impl Objects {
     async fn sample(&self, version: &Candidate) -> Result<Option<f64>, ObjectError> {
         let name = &version.name;
         let opened = self.open_version(name, Some(version.id), Some(NO_SETTINGS));
-        let Some(opened) = opened.await?.version else {
+        let opened = opened.await?.version;
+        let Some(opened) = opened.filter(|opened| opened.reader.remote().is_none()) else {
             return Ok(None);
         };
         // Prefer a part before the middle, because the last one can be very short.

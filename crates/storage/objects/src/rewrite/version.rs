@@ -3,17 +3,14 @@
 //!
 //! The version gets a new *body*, which is its list of chunks or stripes.
 
-use std::time::Duration;
-
 use api::reads::BodyRedundancy;
 use api::{MetaError, Query};
-use datapath::{Spread, WriteError};
+use datapath::WriteError;
 use domain::LogPosition;
 use domain::change::rewrite::{MAX_SWAPPED, Rewrite, RewriteStep, RewrittenVersion};
 use domain::change::{Change, FeedChange, Outcome, Refusal};
 use domain::feed::Cursor;
 use domain::form::{BodyLength, Form};
-use domain::policy::Redundancy;
 use domain::record::ObjectName;
 use domain::version::VersionId;
 use futures_util::{StreamExt, TryStreamExt};
@@ -21,17 +18,11 @@ use futures_util::{StreamExt, TryStreamExt};
 use crate::error::ObjectError;
 use crate::get::{ObjectReader, StoredPart};
 use crate::policy::ResolvedPolicy;
-use crate::put::{BodyRequest, Rewriting, StoredBody};
+use crate::put::{Rewriting, StoredBody};
 use crate::service::Objects;
 
 /// Maximum number of attempts to rewrite one version.
 const ATTEMPTS: usize = 3;
-
-/// A rewrite replaces a fully redundant body, so all new shards must be durable. No client waits,
-/// so slow disks get more time.
-const SPREAD: Spread = Spread::Complete {
-    within: Duration::from_secs(15),
-};
 
 /// The metadata row that refers to the body being rewritten.
 #[derive(Clone, Copy)]
@@ -102,6 +93,14 @@ impl Task<'_> {
         let Some(version) = opened.version.filter(|version| version.row.object.size > 0) else {
             return Ok(false);
         };
+        // A remote body needs no work if its fetch gives it this redundancy. Otherwise it counts as
+        // a failure below, so that the operator repeats the rewrite after the fetch.
+        if let Some(remote) = version.reader.remote()
+            && self.objects.rule_of_fetch(remote)? == self.policy.rule()
+        {
+            return Ok(false);
+        }
+
         let mut of = RewrittenVersion {
             name: name.clone(),
             at: version.at,
@@ -191,31 +190,12 @@ impl Task<'_> {
         let StoredPart { part, length, .. } = old;
         let bytes = reader.read_stored(vec![part.clone()], 0..part.size).await?;
         let mut bytes = bytes.map_err(|error| error.to_string().into()).fuse();
-        // Name the redundancy in the request, so that stripes never fall back to copies.
-        let rule = self.policy.rule();
-        let keep = match rule.long {
-            Form::Copies(copies) => Redundancy::Copies(copies),
-            Form::Stripes(scheme) => Redundancy::Stripes(scheme),
-        };
         let rewriting = Rewriting {
-            rule,
+            rule: self.policy.rule(),
             uncompressed_bytes: length.uncompressed,
             may_compress: work.may_compress,
-            spread: SPREAD,
         };
-        let request = BodyRequest {
-            hash: None,
-            api: crate::put::Api::S3,
-            bucket: self.name.bucket.clone(),
-            length: Some(part.size),
-            keep,
-            write_quorum: None,
-            chunk_mode: self
-                .policy
-                .scheme
-                .map(|_| domain::chunking::ChunkMode::Fixed),
-            encryption: None,
-        };
+        let request = rewriting.request(&self.name.bucket, part.size);
         let stage = |new: &StoredBody| {
             let (body, size) = (new.body.clone(), new.size);
             self.change(RewriteStep::Stage { body, size })

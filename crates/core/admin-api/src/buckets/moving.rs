@@ -4,17 +4,6 @@
 use domain::moving::freeing::SourceRules;
 use serde::{Deserialize, Serialize};
 
-/// A request to begin the move of an existing bucket.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewMove {
-    /// The bucket, which has the same name in the source.
-    pub bucket: String,
-    /// The name of a target without accounts, which has the source's address and access key.
-    pub source: String,
-}
-
 /// A request to free the sources of some buckets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

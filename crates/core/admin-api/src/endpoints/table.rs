@@ -31,7 +31,7 @@ use crate::buckets::history::{
     HistoryChange, HistoryReport, NewTarget, SiteRule, Target, TargetCheck, TargetCheckOptions,
     WhichTarget,
 };
-use crate::buckets::moving::{FreeingPlan, FreeingRequest, NewMove};
+use crate::buckets::moving::{FreeingPlan, FreeingRequest};
 use crate::buckets::storage_policy::{PolicyJson, RewriteReport};
 use crate::buckets::summary::{BucketList, BucketPage, BucketSummary, WhichSummary};
 use crate::buckets::usage::{BucketLimit, QuotaJson, UsageQuery, UsageReport};
@@ -390,9 +390,6 @@ endpoints! {
         by: Gateway;
     /// Lists the buckets that move in from other stores.
     MOVES: GET "/v1/admin/moves" (Nothing, Nothing) -> Vec<MoveState>, by: Gateway, needs: Monitor;
-    /// Begins the move of a bucket, so that it can have versions whose bytes are at its source.
-    BEGIN_MOVE: POST "/v1/admin/moves" (Nothing, NewMove) -> MoveState, by: Gateway,
-        example: r#"{"bucket": "photos", "source": "minio"}"#;
     /// Plans or allows the deletes of those versions at the source that are safely here.
     FREE_SOURCE: POST "/v1/admin/moves/freeing" (Nothing, FreeingRequest) -> FreeingPlan,
         by: Gateway, timeout: LONG, example: r#"{"buckets": ["photos"], "generation": 1}"#;

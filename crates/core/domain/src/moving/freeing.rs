@@ -25,6 +25,8 @@ pub enum Permission {
         generation: u64,
         /// The log position at which it was given.
         at: LogPosition,
+        /// The wall clock at that time, in milliseconds.
+        at_ms: u64,
     },
     /// The store has withdrawn it.
     Halted(Halt),
@@ -104,6 +106,9 @@ pub struct Verdicts {
     pub url: Option<String>,
     /// Whether freeing was ever allowed for this bucket. That mark outlasts the move.
     pub is_moved_in: bool,
+    /// When the operator has allowed freeing, in Unix milliseconds, unless the store has withdrawn
+    /// that. A version that the source has got later shows that somebody still writes there.
+    pub allowed_ms: Option<u64>,
     /// The verdicts, in the order of the request.
     pub verdicts: Vec<Verdict>,
 }

@@ -48,6 +48,7 @@ pub fn verdicts(
         return Ok(Verdicts {
             url: None,
             is_moved_in,
+            allowed_ms: None,
             verdicts: vec![Verdict::Unknown; versions.len()],
         });
     };
@@ -86,6 +87,10 @@ pub fn verdicts(
     Ok(Verdicts {
         url: sources::url(tables, &of.source)?,
         is_moved_in,
+        allowed_ms: match of.permission {
+            Permission::Granted { at_ms, .. } => Some(at_ms),
+            Permission::Absent | Permission::Halted(_) => None,
+        },
         verdicts,
     })
 }
@@ -247,6 +252,7 @@ impl Machine<'_> {
         of.permission = Permission::Granted {
             generation,
             at: self.at,
+            at_ms: self.now_ms,
         };
         self.put(Table::Cluster, &keys::moved_in(bucket), &row.created_ms)?;
         let event = Event::new(EventKind::BucketChanged, bucket);

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use bootstrap::seal::Sealer;
 use consensus::snapshot::Summary;
 use consensus::{RestoreParams, RestoreReport, Settings, StagedRestore};
+use domain::BucketName;
 use meta::TablesMut;
 use platform::Disk;
 
@@ -75,6 +76,8 @@ pub struct ReplacedStore {
     pub generation: Option<ReplacedGeneration>,
     /// The keys and users of the metadata that is given up, if the host can read them.
     pub access: Option<(Access, Relation)>,
+    /// The buckets whose source that metadata was allowed to free, each with its time of creation.
+    pub moved_in: Vec<(BucketName, u64)>,
 }
 
 /// One recovery or restore, from its accepted plan to its commit.
@@ -198,6 +201,7 @@ fn write_tables(
             let writer = GenerationWriter {
                 facts: &facts,
                 replaced_access: replaced.access.as_ref(),
+                moved_in: &replaced.moved_in,
                 sealer: &destination.sealer,
                 entropy: &*environment.entropy,
                 now_ms,

@@ -7,6 +7,7 @@ pub(crate) mod histories;
 mod locator;
 pub mod losses;
 pub(crate) mod recovery;
+pub(crate) mod remote;
 pub(crate) mod restore;
 
 use admin_api::recovery::RecoveryPlan;

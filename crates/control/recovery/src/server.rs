@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::recovery::{RecoveryRequest, RecoveryState};
 use anyhow::Result;
+use api::moving::Sources;
 use async_trait::async_trait;
 use bootstrap::seal::Sealer;
 use consensus::{Group, Settings, Snapshot};
@@ -33,6 +35,9 @@ pub trait Server: Send + Sync {
 
     /// Returns what it knows about all servers at this moment.
     fn peers(&self) -> Peers;
+
+    /// Returns its gateway's access to the stores from which buckets move in, once it has started.
+    fn sources(&self) -> Option<Arc<dyn Sources>>;
 
     /// Runs `work` in the background, until the process stops.
     fn spawn(&self, name: &'static str, work: BoxFuture<'static, ()>);

@@ -188,20 +188,22 @@ impl StoppedHost {
     fn propose(&self, candidate: Candidate, facts: Facts, last_index: u64) -> Proposal {
         let read = |tables: &Snapshot| {
             let has_store = query::cluster(tables)?.is_some_and(|row| row.cluster_id != 0);
-            Ok(has_store.then_some((Access::read(tables)?, tables.index())))
+            let replaced = ReplacedStore {
+                generation: None,
+                access: Some((Access::read(tables)?, Relation::Successor)),
+                moved_in: meta::moving::moved_in(tables)?,
+            };
+            Ok(has_store.then_some((replaced, tables.index())))
         };
         let files = &self.environment.disk;
         let replaced = blocking(|| consensus::peek_newest(&self.settings.dir, files, read));
-        let (access, replaced_index) = replaced.ok().flatten().unzip();
-        let replaced = ReplacedStore {
-            generation: None,
-            access: access.map(|access| (access, Relation::Successor)),
-        };
+        let (replaced, replaced_index): (ReplacedStore, u64) =
+            replaced.ok().flatten().unwrap_or_default();
         Proposal {
             candidate,
             facts,
             read_replaced: Box::new(|| Ok(replaced)),
-            last_index: last_index.max(replaced_index.unwrap_or(0)),
+            last_index: last_index.max(replaced_index),
         }
     }
 

@@ -202,6 +202,9 @@ pub struct RecoveryPlan {
     pub unreadable_names: Vec<String>,
     /// Number of contents whose bytes are only at the source of a move.
     pub remote_objects: u64,
+    /// Number of these that the source is known to lack, or that it does not confirm. With `force`,
+    /// the recovery ends its hold although this many are unconfirmed.
+    pub remote_missing: u64,
     /// Number of objects and versions that would be dropped, because only the other of two diverged
     /// generations has them.
     pub dropped_objects: u64,

@@ -235,6 +235,26 @@ pub struct MoveState {
     pub end: Option<EndCheck>,
 }
 
+impl MoveState {
+    /// Returns the number of remote bodies that wait for their comparison with the source, apart
+    /// from those that are known to be lost.
+    pub fn unchecked(&self) -> u64 {
+        if self.needs_comparison {
+            self.remote.count.saturating_sub(self.lost.count)
+        } else {
+            0
+        }
+    }
+
+    /// Returns why requests to the source fail, if they do.
+    pub fn source_error(&self) -> Option<&SourceError> {
+        match &self.stall {
+            Some(Stall::Source(error)) => Some(error),
+            _ => None,
+        }
+    }
+}
+
 /// A number of versions or bodies, with their bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

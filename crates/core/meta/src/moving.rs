@@ -32,6 +32,7 @@ use domain::{BucketName, LogPosition};
 
 pub use self::bodies::{lost_bodies, remote_bodies, remote_body};
 pub use self::freeing::{mark_moved_in, moved_in, verdicts};
+pub use self::originals::copy_of;
 pub use self::sources::{has_ended_moves, initial_space};
 use crate::limits::within;
 use crate::machine::{self, CommandError, Machine, damaged_key, decode};

@@ -9,6 +9,7 @@ use ::recovery::{Environment, Progress, Survey, SurvivingCoordinator};
 use admin_api::AdminError::Unavailable;
 use admin_api::recovery::{RecoveryRequest, RecoveryState};
 use anyhow::{Result, ensure};
+use api::moving::Sources;
 use async_trait::async_trait;
 use bootstrap::BackupKey;
 use consensus::{Group, Snapshot};
@@ -108,6 +109,10 @@ impl Server for LocalServer {
             known_servers: network.address_book.addresses().into_keys().collect(),
             promise,
         }
+    }
+
+    fn sources(&self) -> Option<Arc<dyn Sources>> {
+        self.process.objects.get()?.sources()
     }
 
     fn spawn(&self, name: &'static str, work: BoxFuture<'static, ()>) {

@@ -3,6 +3,7 @@
 pub mod chunk_suite;
 pub mod fuzz;
 pub mod mem_chunk_store;
+pub mod moving;
 
 pub use meta::mem_tables;
 pub use simio::{clock, entropy, sim_disk};

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use admin_api::AdminError;
 use admin_api::recovery::meta_admin::{HoldObjection, InventoryCheckState, InventoryReport};
 use api::MetaError;
+use domain::moving::MoveState;
 use domain::repair;
 use domain::sentences::StoredHold;
 use domain::{ChunkId, NodeId};
@@ -43,8 +44,7 @@ pub(crate) async fn report(core: &Core) -> Result<InventoryReport, AdminError> {
     // Restored metadata can name originals that were freed since. Their fetched chunks then have no
     // record, and are the only copies. Gateways compare the remote bodies with their sources.
     report.remote_lost = moves.iter().map(|state| state.lost.count).sum();
-    let unchecked = moves.iter().filter(|state| state.needs_comparison);
-    report.remote_unchecked = unchecked.map(|state| state.remote.count).sum();
+    report.remote_unchecked = moves.iter().map(MoveState::unchecked).sum();
     Ok(report)
 }
 

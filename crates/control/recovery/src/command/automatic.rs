@@ -94,6 +94,9 @@ pub async fn recover_if_complete(
         let plan = &mut recovery.plan;
         plan.missing_disks.append(&mut plan.new_disks);
         Box::pin(recovery.complete(&mut planned)).await?;
+        if let Some(why) = &planned.source_refusal {
+            tracing::warn!("the store serves again, but deletes stay on hold: {why}");
+        }
         return Ok(true);
     }
 }

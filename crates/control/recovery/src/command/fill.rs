@@ -20,7 +20,7 @@ use domain::view::Health;
 use tokio::time::Instant;
 
 pub use self::space::ensure_free_space;
-use super::hold::{self, Releaser};
+use super::hold::{self, Accepted, Releaser};
 use crate::{DataRestoreReport, DataSource};
 
 /// Maximum number of times that an interrupted comparison of the disks is started again.
@@ -86,7 +86,8 @@ async fn release_if_harmless(store: &StoreClient) -> Result<Option<String>> {
     if !Releaser::DataRestore.may_end_hold_in(&inventory) {
         return Ok(inventory.hold);
     }
-    let release = || hold::release(&store.0, Releaser::DataRestore, &inventory, false);
+    let nothing = Accepted::by_force(false);
+    let release = || hold::release(&store.0, Releaser::DataRestore, &inventory, nothing);
     let why = match with_retries(release).await {
         Ok(_) => return Ok(None),
         Err(AdminError::Conflict(why)) => why,

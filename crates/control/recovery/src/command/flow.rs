@@ -68,6 +68,9 @@ pub struct Report {
     pub lacks_data: bool,
     /// Whether the store waits for `kvfs cluster resume`.
     pub is_paused: bool,
+    /// Why a recovery has left deletes on hold for the objects of a move, and what to do.
+    #[serde(skip)]
+    pub source_refusal: Option<String>,
 }
 
 impl Report {
@@ -87,6 +90,7 @@ impl Report {
             unready_servers: Vec::new(),
             lacks_data: false,
             is_paused: false,
+            source_refusal: None,
         }
     }
 

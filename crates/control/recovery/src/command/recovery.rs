@@ -25,7 +25,7 @@ use client::backups::StoreClient;
 use domain::view::Health;
 
 use super::flow::{self, Connection, Outcome, Procedure, Report};
-use super::hold::{self, Releaser};
+use super::hold::{self, Accepted, Releaser};
 use crate::phase::{Change, Phase, PhaseTracker};
 use crate::{Plan, Source, Survey};
 
@@ -174,15 +174,10 @@ impl<'a> Recovery<'a> {
                 awaits_choice,
             };
             tracker.check(finish)?;
-            // The leader would refuse if any chunk is lost, but the operator has already accepted
-            // the losses in the plan.
-            let released = hold::release(&admin, Releaser::Recovery, &inventory, true).await;
-            // Ignore the error if the hold is gone, because another operator may have completed the
-            // same recovery.
-            if released.is_err() && admin.fetch(&HOLD).await?.hold.is_some() {
-                released?;
+            report.source_refusal = self.end_hold(&admin, &inventory).await?;
+            if report.source_refusal.is_none() {
+                tracker.advance(finish)?;
             }
-            tracker.advance(finish)?;
         }
         if report.is_paused {
             let warnings = admin.fetch(&STATUS).await?.warnings;
@@ -191,6 +186,42 @@ impl<'a> Recovery<'a> {
         }
         report.outcome = Outcome::Recovered;
         Ok(())
+    }
+
+    /// Ends the hold, or returns why it must stay for the objects of a move.
+    async fn end_hold(
+        &self,
+        admin: &HttpAdmin,
+        inventory: &InventoryReport,
+    ) -> Result<Option<String>> {
+        // The leader would refuse if any chunk is lost, but the operator has already accepted the
+        // losses in the plan. Even `--force` accepts no loss at a source that the plan has not
+        // shown, because operators pass it for other reasons.
+        let accepted = Accepted {
+            on_disks: true,
+            at_sources: if self.options.force {
+                self.plan.remote_missing
+            } else {
+                0
+            },
+        };
+        if self.plan.remote_objects > 0 {
+            let store = StoreClient(admin.clone());
+            let show_progress = self.connection.show_progress;
+            let compared = hold::wait_for_sources(&store, accepted, show_progress).await?;
+            let refusal = hold::source_refusal(&compared, Releaser::Recovery, accepted);
+            if refusal.is_some() && compared.hold.is_some() {
+                return Ok(refusal);
+            }
+        }
+
+        let released = hold::release(admin, Releaser::Recovery, inventory, accepted).await;
+        // Ignore the error if the hold is gone, because another operator may have completed the
+        // same recovery.
+        if released.is_err() && admin.fetch(&HOLD).await?.hold.is_some() {
+            released?;
+        }
+        Ok(None)
     }
 
     /// Waits until the new generation uses all working disks of the plan, and returns these disks.

@@ -18,7 +18,7 @@ use domain::feed::sites::{RollbackChoice, RollbackRow};
 use domain::hold::HoldCause;
 use domain::plural::counted_as;
 
-use super::hold::{self, Releaser};
+use super::hold::{self, Accepted, Releaser};
 use crate::Source;
 use crate::phase::{Change, Phase, PhaseTracker};
 
@@ -68,6 +68,10 @@ pub async fn resume(
     let (facts, _) = ResumeFacts::fetch(store).await?;
     facts.ensure_no_other_step_is_due(request)?;
     let has_hold = facts.hold.is_some();
+    if has_hold {
+        let inventory = hold::wait_for_sources(store, accepted(request), show_progress).await?;
+        ensure_sources_agree(&inventory, request)?;
+    }
     confirm_deletes(count_orphans(store, has_hold, show_progress).await?)?;
 
     let mut attempts = 1;
@@ -134,6 +138,7 @@ pub async fn end_pause(leader: &StoreClient, request: Resume) -> AdminResult<Res
     let (facts, inventory) = ResumeFacts::fetch(leader).await?;
     facts.ensure_no_other_step_is_due(request)?;
     facts.ensure_disks_agree(request)?;
+    ensure_sources_agree(&inventory, request)?;
     // Both sources of a restore have the same phases.
     let mut tracker = PhaseTracker::new(Source::RestorePoint, Phase::Held);
     let finish = Change::Finish {
@@ -152,9 +157,8 @@ pub async fn end_pause(leader: &StoreClient, request: Resume) -> AdminResult<Res
     }
     let mut later_copies = 0;
     if facts.hold.is_some() {
-        // The leader would object to the files that were written after the restore point. To give
-        // them up is the purpose of this request.
-        let released = hold::release(&leader.0, Releaser::Resume, &inventory, true).await?;
+        let accepted = accepted(request);
+        let released = hold::release(&leader.0, Releaser::Resume, &inventory, accepted).await?;
         later_copies = released.copies_unknown;
         tracker.advance(finish).map_err(violated)?;
     }
@@ -163,6 +167,23 @@ pub async fn end_pause(leader: &StoreClient, request: Resume) -> AdminResult<Res
         hold_released: facts.hold.is_some(),
         later_copies,
     })
+}
+
+/// Returns the losses that a request accepts. The leader would object to the files that were
+/// written after the restore point, but to give them up is the purpose of every such request.
+fn accepted(request: Resume) -> Accepted {
+    Accepted {
+        on_disks: true,
+        ..Accepted::by_force(request.force)
+    }
+}
+
+/// Fails if the end of the hold could delete the only copies of objects that a move has fetched.
+fn ensure_sources_agree(inventory: &InventoryReport, request: Resume) -> AdminResult<()> {
+    match hold::source_refusal(inventory, Releaser::Resume, accepted(request)) {
+        Some(why) if inventory.hold.is_some() => Err(AdminError::Conflict(why)),
+        _ => Ok(()),
+    }
 }
 
 impl ResumeFacts {
@@ -291,6 +312,22 @@ mod tests {
             let found = check(hold, words, flags).err().map(|error| error.kind());
             assert_eq!(found, expected, "{case}");
         }
+    }
+
+    #[test]
+    fn only_force_ends_a_hold_that_may_protect_freed_objects() {
+        let ends = |has_hold: bool, force| {
+            let inventory = InventoryReport {
+                hold: has_hold.then(String::new),
+                remote_lost: 1,
+                ..InventoryReport::default()
+            };
+            let choice = None;
+            ensure_sources_agree(&inventory, Resume { choice, force }).is_ok()
+        };
+        assert!(!ends(true, false));
+        assert!(ends(true, true));
+        assert!(ends(false, false), "the rules resume if the hold is gone");
     }
 
     #[test]

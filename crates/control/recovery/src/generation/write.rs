@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use bootstrap::seal::Sealer;
 use consensus::snapshot::Summary;
+use domain::BucketName;
 use domain::hold::Hold;
 use meta::{TablesMut, query};
 use platform::Entropy;
@@ -19,6 +20,8 @@ pub struct GenerationWriter<'a> {
     pub facts: &'a Facts,
     /// The keys and users of the metadata that is given up, if the host can read them.
     pub replaced_access: Option<&'a (Access, Relation)>,
+    /// The buckets whose source that metadata was allowed to free, each with its time of creation.
+    pub moved_in: &'a [(BucketName, u64)],
     pub sealer: &'a Sealer,
     pub entropy: &'a dyn Entropy,
     pub now_ms: u64,
@@ -63,6 +66,9 @@ impl GenerationWriter<'_> {
             revocations.apply(tables)?;
             written.disabled_keys = Some(revocations.disabled_keys);
         }
+        // No rollback brings back what a move has deleted at its source, so an import must still
+        // not delete the copies of those versions.
+        meta::moving::mark_moved_in(tables, self.moved_in)?;
         match records.lost_keys {
             LostKeys::Keep => {}
             LostKeys::RemoveThoseOfKeyFile => {

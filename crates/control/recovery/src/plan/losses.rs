@@ -21,6 +21,7 @@ use domain::{ChunkId, LogPosition};
 use meta::{ClassUnit, StorageError, Table, Tables, holders, keys, query};
 
 use crate::plan::locator::FileLocator;
+use crate::plan::remote;
 use crate::{Progress, Result};
 
 /// Records that are read at once.
@@ -223,11 +224,13 @@ pub async fn objects_of_other_history(
     dropped_tables: &(dyn Tables + Sync),
 ) -> Result<(u64, Vec<String>)> {
     find_objects(dropped_tables, |body| {
-        Ok(
-            query::body(kept_tables, body)?.is_none_or(|row| row.uses == 0)
-                || query::units_of_body(kept_tables, body)?
-                    != query::units_of_body(dropped_tables, body)?,
-        )
+        if query::body(kept_tables, body)?.is_none_or(|row| row.uses == 0) {
+            return Ok(true);
+        }
+        if let Some(is_same) = remote::has_same_content(kept_tables, dropped_tables, body)? {
+            return Ok(!is_same);
+        }
+        Ok(query::units_of_body(kept_tables, body)? != query::units_of_body(dropped_tables, body)?)
     })
     .await
 }

@@ -21,7 +21,7 @@ use membership::lost_disks;
 use meta::{Table, Tables, query};
 
 use crate::generation::restore_record;
-use crate::plan::losses;
+use crate::plan::{losses, remote};
 use crate::server::CoordinatorSettings;
 use crate::source::choice::{MetadataSource, SurvivingCoordinator};
 use crate::source::survey::Survey;
@@ -139,6 +139,7 @@ pub async fn make(
         ..RecoveryPlan::default()
     };
     add_lost_keys(planner, source, &mut plan)?;
+    add_remote_objects(source, &mut plan)?;
     add_lost_hold(source, unused.as_ref(), options, &mut plan)?;
 
     let blockers = &mut plan.blockers;
@@ -364,6 +365,16 @@ fn add_lost_keys(
             .iter()
             .map(|name| format!("encryption key {name}")),
     );
+    Ok(())
+}
+
+/// Counts the contents that are only at the source of a move. They are no blocker, because the hold
+/// of the recovery lasts until the gateways have compared them with that source.
+fn add_remote_objects(source: &MetadataSource, plan: &mut RecoveryPlan) -> Result<()> {
+    let moves = meta::moving::states(&source.tables)?;
+    let stays_in_place = source.kind == RecoverySource::AlreadyRestored;
+    plan.remote_objects = moves.iter().map(|state| state.remote.count).sum();
+    plan.remote_missing = remote::known_missing(&moves, stays_in_place);
     Ok(())
 }
 

@@ -16,6 +16,7 @@ use meta::{Table, Tables, query};
 use platform::Disk;
 use platform::workers::blocking;
 
+use super::remote::{self, RemoteBodies};
 use super::{forceable, losses};
 use crate::generation::revocations::{Access, Relation, Revocations};
 use crate::restore_rules::{self, PlannedServers};
@@ -104,6 +105,10 @@ pub async fn make(
         } else if servers.has_store {
             add_unreadable_objects(&mut plan, &survey, &tables, progress).await?;
         }
+        // Only the current metadata has the addresses and the keys with which a gateway asks.
+        let sources = server.sources().filter(|_| current.is_some());
+        let remote = remote::compare(&tables, sources.as_deref(), progress).await?;
+        add_remote_objects(&mut plan, remote);
     }
     let secret_fingerprint = server.secret_fingerprint(&tables)?;
     Ok(PreparedPlan {
@@ -268,6 +273,39 @@ async fn add_unreadable_objects(
     Ok(())
 }
 
+/// Adds the contents that are only at the source of a move. Those that the source does not confirm
+/// block the restore like missing chunks.
+fn add_remote_objects(plan: &mut RestorePlan, remote: RemoteBodies) {
+    plan.remote_objects = remote.count;
+    plan.remote_missing = remote.lost + remote.unchecked;
+    plan.remote_missing_names = remote.names;
+    if remote.lost > 0 {
+        plan.blockers.push(forceable(format!(
+            "{} not been fetched from the source of a move when this backup was made, and the \
+             source no longer has the bytes: choose a later backup",
+            counted_as(remote.lost, "object had", "objects had")
+        )));
+    }
+    if remote.unchecked == 0 {
+        return;
+    }
+
+    let why = match remote.errors.first_key_value() {
+        Some((target, error)) => format!(
+            "{error} (target {target}). Make it available again, or choose a backup from after \
+             the move"
+        ),
+        None => "servers without metadata cannot ask that source. Choose a backup from after the \
+                 move, or continue with --force: the restored store then compares the objects \
+                 with the source, before `kvfs cluster resume` deletes anything"
+            .into(),
+    };
+    plan.blockers.push(forceable(format!(
+        "{} only at the source of a move when this backup was made, and {why}",
+        counted_as(remote.unchecked, "object was", "objects were")
+    )));
+}
+
 async fn add_space_requirement(
     plan: &mut RestorePlan,
     server: &dyn Server,
@@ -308,4 +346,42 @@ async fn add_space_requirement(
         human(plan.free_bytes)
     )));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use domain::moving::SourceError;
+
+    use super::*;
+
+    #[test]
+    fn only_what_the_source_does_not_confirm_blocks_a_restore() {
+        #[rustfmt::skip]
+        let cases = [
+            // case                lost  unchecked  has failed  blocker
+            ("all are there",      0,    0,         false,      None),
+            ("one was freed",      1,    0,         false,      Some("choose a later backup")),
+            ("the source fails",   0,    2,         true,       Some("(target minio)")),
+            ("new servers",        0,    2,         false,      Some("cannot ask that source")),
+        ];
+        for (case, lost, unchecked, has_failed, expected) in cases {
+            let error = ("minio".to_string(), SourceError::OwnAddress);
+            let remote = RemoteBodies {
+                count: 2,
+                lost,
+                unchecked,
+                names: Vec::new(),
+                errors: BTreeMap::from_iter(has_failed.then_some(error)),
+            };
+            let mut plan = RestorePlan::default();
+            add_remote_objects(&mut plan, remote);
+
+            assert_eq!(plan.remote_objects, 2, "{case}");
+            assert_eq!(plan.remote_missing, lost + unchecked, "{case}");
+            assert_eq!(plan.is_allowed(false), expected.is_none(), "{case}");
+            assert!(plan.is_allowed(true), "{case}");
+            let texts = Vec::from_iter(plan.blockers.iter().map(|blocker| blocker.text.as_str()));
+            assert!(texts.concat().contains(expected.unwrap_or("")), "{case}");
+        }
+    }
 }

@@ -243,16 +243,23 @@ impl Jobs {
 }
 
 /// Fails if chunks of a backup file have been deleted since its plan. The store collects garbage
-/// until the commit, and no data restore could bring those chunks back.
+/// until the commit, and no data restore could bring those chunks back. The same holds for the
+/// versions that it deletes at the source of a move.
 async fn ensure_chunks_are_left(host: &RunningHost, options: &RestoreOptions) -> Result<()> {
     let file = host.uploaded_file();
     let planning = plan::restore::make(&*host.server, options, &host.scratch, &file, &*host.steps);
-    let objects = Box::pin(planning).await?.plan.unreadable_objects;
+    let plan = Box::pin(planning).await?.plan;
     ensure!(
-        objects == 0,
+        plan.unreadable_objects == 0,
         "since the plan was made, the disks have lost chunks of {}. To see the new plan, run the \
          command again",
-        counted(objects, "object")
+        counted(plan.unreadable_objects, "object")
+    );
+    ensure!(
+        plan.remote_missing == 0,
+        "since the plan was made, the source of a move has stopped confirming {}. To see the new \
+         plan, run the command again",
+        counted(plan.remote_missing, "object")
     );
     Ok(())
 }

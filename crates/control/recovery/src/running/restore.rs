@@ -287,9 +287,10 @@ async fn make_plan(
     Ok((Plan::Restore(Box::new(plan)), Some(allowed)))
 }
 
-/// Returns the facts of the current state that a rollback must not forget: the revoked access, and
-/// which generation the operator gives up until when. A server that was declared lost and returns
-/// then joins by itself, unless it has served clients since. Blocks.
+/// Returns the facts of the current state that a rollback must not forget: the revoked access, the
+/// buckets whose source may have been freed, and which generation the operator gives up until when.
+/// A server that was declared lost and returns then joins by itself, unless it has served clients
+/// since. Blocks.
 fn read_current_store(server: &dyn Server) -> Result<ReplacedStore> {
     let lineage = server.peers().lineage;
     let current = own_tables(server);
@@ -299,8 +300,10 @@ fn read_current_store(server: &dyn Server) -> Result<ReplacedStore> {
     );
     let mut generation = lineage.generation;
     let mut access = None;
+    let mut moved_in = Vec::new();
     if let Some(tables) = &current {
         access = Some((Access::read(tables)?, Relation::Successor));
+        moved_in = meta::moving::moved_in(tables)?;
         generation = meta::query::cluster(tables)?.map_or(generation, |row| row.generation);
     }
     let generation = Some(ReplacedGeneration {
@@ -312,5 +315,9 @@ fn read_current_store(server: &dyn Server) -> Result<ReplacedStore> {
         discarded_history_end: None,
         settled: Vec::new(),
     });
-    Ok(ReplacedStore { generation, access })
+    Ok(ReplacedStore {
+        generation,
+        access,
+        moved_in,
+    })
 }

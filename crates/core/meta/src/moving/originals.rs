@@ -5,11 +5,24 @@ use domain::moving::{MAX_BATCH, MoveRow, OriginalRow, SourceVersion};
 use domain::record::{BodyKind, ObjectName};
 use domain::{BucketName, LogPosition, ObjectKey};
 
-use super::check_text;
+use super::{check_text, of_bucket};
 use crate::limits::within;
 use crate::machine::{self, CommandError, Machine};
 use crate::tables::{StorageError, Table, Tables};
 use crate::{keys, query};
+
+/// Returns the body that has most recently received the bytes of an original in the source of
+/// `bucket`. That body may be gone.
+pub fn copy_of(
+    tables: &dyn Tables,
+    bucket: &BucketName,
+    version: &SourceVersion,
+) -> Result<Option<LogPosition>, StorageError> {
+    let Some(of) = of_bucket(tables, bucket)? else {
+        return Ok(None);
+    };
+    Ok(find(tables, &of, version)?.and_then(|row| row.copy))
+}
 
 /// Returns the row with the key, the id and the ETag of `version`.
 pub(super) fn find(

@@ -104,6 +104,9 @@ impl Recover {
         if report.outcome == Outcome::Refused {
             bail!(AdminError::Conflict(refusal(report.plan.as_ref())));
         }
+        if let Some(why) = &report.source_refusal {
+            bail!(AdminError::Conflict(why.clone()));
+        }
         // A recovery has only the losses of its plan, which the operator has accepted.
         let recovery = report.plan.as_ref().and_then(Plan::recovery);
         let is_restore = recovery.is_none_or(|plan| plan.finishes_restore);

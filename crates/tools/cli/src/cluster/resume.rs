@@ -31,8 +31,9 @@ command changes nothing, names the right command, and ends with exit code 4.")]
 pub struct Resume {
     #[command(flatten)]
     choice: RollbackFlags,
-    /// Allow deletes even if objects lack data, or if disks are down. With --keep-rollback, let
-    /// a bucket catch up with the sites for which it has no replication rule.
+    /// Allow deletes even if objects lack data, if disks are down, or if the source of a move does
+    /// not confirm its objects. With --keep-rollback, let a bucket catch up with the sites for
+    /// which it has no replication rule.
     #[arg(long)]
     force: bool,
 }

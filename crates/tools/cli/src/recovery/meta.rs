@@ -232,11 +232,17 @@ async fn release_hold(session: &mut Session<'_>, force: bool) -> Result<()> {
     }
 
     let progress = Progress::of_text().delayed();
-    let compared = hold::compare_disks(&store, &|text| progress.show(text)).await;
+    let show_progress = |text: &str| progress.show(text);
+    let accepted = hold::Accepted::by_force(force);
+    let compared = async {
+        hold::wait_for_sources(&store, accepted, &show_progress).await?;
+        hold::compare_disks(&store, &show_progress).await
+    };
+    let compared = compared.await;
     progress.end();
     let mut inventory = compared?;
 
-    let released = hold::release(&store.0, Releaser::Operator, &inventory, force).await;
+    let released = hold::release(&store.0, Releaser::Operator, &inventory, accepted).await;
     if let Ok(after) = &released {
         inventory = after.clone();
     }
@@ -268,6 +274,15 @@ fn show_inventory(out: &mut dyn Write, inventory: &InventoryReport) -> io::Resul
             out,
             "unchecked  {} whose disks did not respond",
             counted(inventory.chunks_unseen, "chunk")
+        )?;
+    }
+
+    if inventory.remote_lost + inventory.remote_unchecked > 0 {
+        writeln!(
+            out,
+            "moving     the source lacks {}, and has not confirmed {}",
+            counted(inventory.remote_lost, "object"),
+            counted(inventory.remote_unchecked, "other object")
         )?;
     }
 

@@ -48,14 +48,14 @@ pub async fn make(
         .await?;
     let replaced = host.describe_replaced(&choice).await?;
     let last_index = newest_of(&choice).tables.index();
-    let replaced_access = replaced_access(&choice)?;
+    let given_up = given_up(&choice)?;
 
     let planner = host.planner(&choice.source).await?;
     let source = choice.source;
     let mut plan = rules::make(&planner, &survey, &source, choice.unused, options).await?;
     plan.saved_changes_server = choice.saved_by;
     plan.blockers.extend(choice.blockers);
-    if let Some((access, relation)) = &replaced_access {
+    if let Some((access, relation)) = &given_up.access {
         let sealer = &server.setup().sealer;
         plan.disabled_keys =
             Revocations::find(&source.tables, access, *relation, sealer)?.disabled_keys;
@@ -74,7 +74,7 @@ pub async fn make(
     };
     let replaced = ReplacedStore {
         generation: Some(replaced),
-        access: replaced_access,
+        ..given_up
     };
     let proposal = Proposal {
         candidate: Candidate::Tables {
@@ -136,17 +136,21 @@ fn newest_of(choice: &HistoryChoice) -> &MetadataSource {
     }
 }
 
-/// Returns the keys and users of the metadata that the recovery gives up.
-fn replaced_access(choice: &HistoryChoice) -> Result<Option<(Access, Relation)>> {
+/// Returns what must outlast the metadata that the recovery gives up, apart from its generation.
+fn given_up(choice: &HistoryChoice) -> Result<ReplacedStore> {
     // Metadata that stays in place is not rewritten.
     let is_rewritten = choice.source.kind != RecoverySource::AlreadyRestored;
     let (unused, relation) = match choice.unused.as_ref().filter(|_| is_rewritten) {
-        None => return Ok(None),
+        None => return Ok(ReplacedStore::default()),
         Some(UnusedMetadata::Newer(newer)) => (newer, Relation::Successor),
         Some(UnusedMetadata::OtherHistory(other)) => (other, Relation::Diverged),
         Some(UnusedMetadata::RejectedHistory(other)) => (&other.source, Relation::Diverged),
     };
-    Ok(Some((Access::read(&unused.tables)?, relation)))
+    Ok(ReplacedStore {
+        generation: None,
+        access: Some((Access::read(&unused.tables)?, relation)),
+        moved_in: meta::moving::moved_in(&unused.tables)?,
+    })
 }
 
 impl RunningHost {

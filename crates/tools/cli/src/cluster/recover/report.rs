@@ -128,6 +128,9 @@ fn show_outcome(out: &mut dyn Write, report: &Report) -> io::Result<()> {
         (Outcome::Recovered, Some(plan)) if plan.awaits_choice() => {
             writeln!(out, "deletes stay on hold until you choose a history")
         }
+        (Outcome::Recovered, _) if report.source_refusal.is_some() => {
+            writeln!(out, "the store serves again, but deletes stay on hold")
+        }
         (Outcome::Recovered, plan) => {
             if plan.is_some_and(|plan| !plan.is_complete) && report.source.is_some() {
                 writeln!(
@@ -176,6 +179,7 @@ fn show_recovery(out: &mut dyn Write, plan: &RecoveryPlan) -> io::Result<()> {
     let objects = counted(plan.objects, "object");
     let disks = counted(plan.disks.len(), "disk");
     writeln!(out, "found     {objects} on {disks}")?;
+    show_remote(out, plan.remote_objects, plan.remote_missing)?;
     let stays_in_place = plan.source == RecoverySource::AlreadyRestored;
     if stays_in_place && plan.finishes_restore {
         writeln!(out, "plan      finish the rollback to a backup file")?;
@@ -223,6 +227,8 @@ fn show_restore(out: &mut dyn Write, planned: &Report, plan: &RestorePlan) -> io
     writeln!(out, "may lack  any change that is newer than this backup")?;
     let objects = counted(plan.objects, "object");
     writeln!(out, "point     {}, with {objects}", describe(&point))?;
+    show_remote(out, plan.remote_objects, plan.remote_missing)?;
+    show_names(out, "          these are:", &plan.remote_missing_names)?;
     let servers = OneLine(plan.servers.join(", "));
     if plan.is_rollback {
         writeln!(out, "plan      roll the store back on {servers}")?;
@@ -286,6 +292,22 @@ fn show_restore(out: &mut dyn Write, planned: &Report, plan: &RestorePlan) -> io
         &plan.returning_keys,
     )?;
     show_revocations(out, plan.knows_losses.then_some(&plan.disabled_keys[..]))
+}
+
+/// Shows the number of objects whose bytes are only at the source of a move.
+fn show_remote(out: &mut dyn Write, objects: u64, missing: u64) -> io::Result<()> {
+    if objects > 0 {
+        let objects = counted_as(objects, "object is", "objects are");
+        writeln!(out, "moving    {objects} only at the source of a move")?;
+    }
+    if missing > 0 {
+        writeln!(
+            out,
+            "may lose  {} that the source lacks, or has not confirmed",
+            counted(missing, "object")
+        )?;
+    }
+    Ok(())
 }
 
 /// Shows the objects that only one of two histories has.
@@ -361,6 +383,24 @@ mod tests {
                 ..RestorePlan::default()
             });
             assert_eq!(text.contains("that are free"), is_shown, "{text}");
+        }
+    }
+
+    #[test]
+    fn plan_counts_and_names_what_only_the_source_of_a_move_has() {
+        assert!(!text_of(&RestorePlan::default()).contains("source"));
+        let text = text_of(&RestorePlan {
+            remote_objects: 7,
+            remote_missing: 1,
+            remote_missing_names: vec!["photos/cat.jpg".into()],
+            ..RestorePlan::default()
+        });
+        for part in [
+            "7 objects are only at",
+            "may lose  1 object ",
+            "photos/cat.jpg",
+        ] {
+            assert!(text.contains(part), "{text}");
         }
     }
 

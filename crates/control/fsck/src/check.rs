@@ -19,6 +19,8 @@ const MAX_PROBLEMS: usize = 100;
 pub enum Verdict {
     /// Every chunk and stripe has all its replicas and shards.
     Complete,
+    /// The disks lack nothing, but some objects are only in the store from which they move in.
+    Moving,
     /// Every object can be read, but replicas or shards are missing.
     Reduced,
     /// Some objects cannot be read.
@@ -28,8 +30,8 @@ pub enum Verdict {
 /// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Report {
-    /// The overall state. It reflects only unreadable objects and missing replicas or shards, and
-    /// not problems such as orphan files.
+    /// The overall state. It reflects only objects that are unreadable or elsewhere, and missing
+    /// replicas or shards, and not problems such as orphan files.
     pub verdict: Verdict,
     /// Number of chunks with references.
     pub chunks: u64,
@@ -51,6 +53,8 @@ pub struct Report {
     pub wrong_counts: u64,
     /// Objects that cannot be read.
     pub unreadable: Vec<String>,
+    /// Number of objects and versions whose bytes are only in the store from which they move in.
+    pub remote_objects: u64,
     /// Nodes of the store whose directory was not given. Their replicas count as missing.
     pub nodes_not_given: Vec<String>,
     /// Descriptions of the first problems.
@@ -108,6 +112,7 @@ impl<'a> Check<'a> {
             false_records: 0,
             wrong_counts: 0,
             unreadable: Vec::new(),
+            remote_objects: 0,
             nodes_not_given: absent.map(|id| records.node_name(*id)).collect(),
             problems: Vec::new(),
         };
@@ -329,8 +334,12 @@ impl<'a> Check<'a> {
             bodies.is_none_or(|bodies| bodies.into_values().any(unreadable))
         });
         let lost: Vec<_> = lost.map(|version| version.to_string()).collect();
+        let versions = self.records.versions();
+        let remote = versions.filter(|version| self.records.is_remote(version.body));
+        self.report.remote_objects = remote.count() as u64;
         self.report.verdict = match (lost.is_empty(), self.report.missing) {
             (false, _) => Verdict::Unreadable,
+            (true, 0) if self.report.remote_objects > 0 => Verdict::Moving,
             (true, 0) => Verdict::Complete,
             (true, _) => Verdict::Reduced,
         };

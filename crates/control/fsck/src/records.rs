@@ -185,6 +185,12 @@ impl Records {
         removed
     }
 
+    /// Returns whether the bytes of a body are still in the store from which its bucket moves in.
+    pub(crate) fn is_remote(&self, id: LogPosition) -> bool {
+        let body = self.bodies.get(&id);
+        body.is_some_and(|body| matches!(body.row.kind, BodyKind::Remote(_)))
+    }
+
     /// Returns a body and its parts, each once. `None` if one has no record.
     pub(crate) fn bodies_of(&self, id: LogPosition) -> Option<BTreeMap<LogPosition, &Body>> {
         let (mut found, mut open) = (BTreeMap::new(), vec![id]);
@@ -380,7 +386,60 @@ fn check_level(row: &[u8]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use domain::{BucketName, ObjectKey};
+
     use super::*;
+    use crate::{Nodes, Verdict, check, recover};
+
+    /// Returns the records of the empty object `b/empty`, and of `b/remote` with a remote body.
+    fn during_a_move() -> Records {
+        let mut records = Records::default();
+        let remote = BodyKind::Remote(LogPosition(1));
+        for (id, key, kind, size) in [(2, "empty", BodyKind::Chunks, 0), (3, "remote", remote, 5)] {
+            let body = LogPosition(id);
+            let row = BodyRow {
+                kind,
+                uses: 1,
+                builder: None,
+                class: ClassId(0),
+                size,
+                extents: 0,
+            };
+            let taken = records.body(&keys::position(body), &codec::encode(&row));
+            taken.unwrap();
+            let name = ObjectName {
+                bucket: BucketName::parse("b").unwrap(),
+                key: ObjectKey::parse(key.as_bytes()).unwrap(),
+            };
+            let object = ObjectRow {
+                size,
+                etag: String::new(),
+                content_type: String::new(),
+                user_metadata: Vec::new(),
+                body,
+                revision: 1,
+                created_ms: 0,
+            };
+            records.objects.insert(name, object);
+        }
+        records
+    }
+
+    #[test]
+    fn a_version_that_only_its_source_has_is_neither_complete_nor_exported() {
+        let records = during_a_move();
+        let report = check(&records, &Nodes::new()).unwrap();
+        assert_eq!(report.verdict, Verdict::Moving);
+        assert_eq!(report.remote_objects, 1);
+
+        let to = std::env::temp_dir().join(format!("kvfs-remote-{}", std::process::id()));
+        let saved = recover(&records, &Nodes::new(), &|_| Ok([0; 32]), &to, |_| Ok(())).unwrap();
+        let files = ["b/empty", "b/remote"].map(|name| to.join(name).exists());
+        std::fs::remove_dir_all(&to).unwrap();
+        assert_eq!(files, [true, false]);
+        assert_eq!(saved.objects, 1);
+        assert_eq!(saved.remote, ["b/remote"]);
+    }
 
     #[test]
     fn a_backup_of_a_newer_release_is_refused_for_its_level() {

@@ -43,6 +43,8 @@ pub struct Recovered {
     /// Encrypted objects whose encryption key was not given, with the reason.
     #[serde(rename = "locked")]
     pub without_key: Vec<String>,
+    /// Objects whose bytes are only in the store from which their bucket moves in.
+    pub remote: Vec<String>,
 }
 
 /// Returns the key from which an object's encryption key is derived, or why it is not known.
@@ -77,6 +79,10 @@ pub fn recover(
 
     let (mut recovered, mut unnamed_list) = (Recovered::default(), String::new());
     for version in records.versions() {
+        if records.is_remote(version.body) {
+            recovered.remote.push(version.to_string());
+            continue;
+        }
         let Some(bodies) = records.content(version.body) else {
             recovered
                 .unreadable

@@ -98,6 +98,10 @@ pub struct ObjectRecord {
     /// Its length after compression, if it is compressed. Its chunks then have zstd frames.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compressed_bytes: Option<u64>,
+    /// The target from which its bucket moves in, while its bytes are only there. It then has no
+    /// chunks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
     /// Its bucket.
     pub bucket: String,
     /// Its key. Bytes that are not valid UTF-8 are shown as U+FFFD.

@@ -7,7 +7,7 @@ use admin_api::AdminError;
 use admin_api::endpoints::requests::Nothing;
 use admin_api::endpoints::{Endpoint, Route};
 use admin_api::recovery::offsite::{
-    self, BackupRequest, Expectations, ORDER_ROUTE, OperatorRequest, PULL_ROUTE,
+    self, BackupRequest, Expectations, ORDER_ROUTE, OperatorRequest, PULL_ROUTE, PinnedState,
 };
 use bytes::Bytes;
 use domain::feed::sites::RollbackRow;
@@ -43,6 +43,17 @@ impl StoreClient {
             .send(&PULL_ROUTE, offsite::encode(request, &[]))
             .await?
             .0)
+    }
+
+    /// Begins a backup run. Returns the pinned state, and the number of its contents whose bytes
+    /// are only in the store from which they move in.
+    pub async fn begin_run(&self, backup_run: u64) -> AdminResult<(PinnedState, u64)> {
+        let request = offsite::encode(&BackupRequest::Begin(backup_run), &[]);
+        let (pinned, rest) = self.send::<PinnedState>(&PULL_ROUTE, request).await?;
+        if rest.is_empty() {
+            return Ok((pinned, 0));
+        }
+        Ok((pinned, offsite::decode::<u64>(&rest)?.0))
     }
 
     /// Sends a request of an operator.

@@ -15,7 +15,7 @@ use std::io::{self, Write};
 use admin_api::endpoints::{CALLER, STATUS};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use domain::plural::counted;
+use domain::plural::{counted, counted_as};
 use futures_util::future::try_join;
 use serde::Serialize;
 
@@ -74,6 +74,8 @@ struct Site {
     account: String,
     /// `None` if the login may not read the status.
     cluster_id: Option<String>,
+    /// The number of objects whose bytes are only in a store from which they move in.
+    remote_objects: u64,
     inventory: Inventory,
     links: Links,
 }
@@ -101,11 +103,14 @@ impl Site {
         identities::read(session, &caller.account, &mut inventory).await?;
         let links = Links::read(session, &caller, &names, &mut inventory).await?;
 
-        // Only a note in the output needs the cluster id, so errors are ignored.
+        // Only notes in the output need the status, so errors are ignored.
         let status = admin.fetch(&STATUS).await.ok();
+        let moves = status.iter().flat_map(|status| &status.moves);
+        let remote_objects = moves.map(|state| state.remote.count).sum();
         Ok(Self {
             account: caller.account,
             cluster_id: status.map(|status| status.cluster_id),
+            remote_objects,
             inventory,
             links,
         })
@@ -140,6 +145,15 @@ impl Report {
         let unknown = [first.inventory.unknown(), second.inventory.unknown()].concat();
         let (unprotected, mut notes) = protection::judge(&first.links, &second.links);
         notes.extend(inventory::notes(&first.inventory, &second.inventory));
+        for site in [first, second] {
+            if site.remote_objects > 0 {
+                notes.push(format!(
+                    "at {}, {} only at the source of a move",
+                    site.inventory.site,
+                    counted_as(site.remote_objects, "object is", "objects are")
+                ));
+            }
+        }
         if first.account != second.account {
             notes.push(format!(
                 "the logins belong to different accounts, {} and {}",

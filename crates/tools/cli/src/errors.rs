@@ -78,6 +78,7 @@ pub(crate) struct NotFound(pub String);
 #[derive(Debug, thiserror::Error)]
 #[error("{}", match .0 {
     Verdict::Unreadable => "some objects cannot be read",
+    Verdict::Moving => "some objects are only at the source of a move",
     _ => "some replicas or shards are missing",
 })]
 pub(crate) struct Incomplete(pub Verdict);
@@ -87,7 +88,7 @@ impl Incomplete {
     pub fn exit_code(&self) -> u8 {
         match self.0 {
             Verdict::Complete => 0,
-            Verdict::Reduced => 10,
+            Verdict::Moving | Verdict::Reduced => 10,
             Verdict::Unreadable => 11,
         }
     }
@@ -149,6 +150,11 @@ impl NotSafe {
 #[derive(Debug, thiserror::Error)]
 #[error("the store has only one disk, so its data has no redundancy")]
 pub(crate) struct Unprotected;
+
+/// No data is missing, but a move has not fetched all bytes from the other store yet.
+#[derive(Debug, thiserror::Error)]
+#[error("some objects are only at the source of a move")]
+pub(crate) struct StillMoving;
 
 /// The reason why servers must not stop. Its number is the exit code.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
@@ -303,6 +309,9 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
     }
     if error.is::<Unprotected>() {
         return 10;
+    }
+    if error.is::<StillMoving>() {
+        return 12;
     }
     if let Some(not_safe) = error.downcast_ref::<NotSafe>() {
         return not_safe.exit_code();

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use admin_api::AdminError;
 use admin_api::recovery::offsite::{
-    BackupRequest, Chunk, ChunkReadResult, PULL_ROUTE, Page, PinnedState, encode,
+    BackupRequest, Chunk, ChunkReadResult, PULL_ROUTE, Page, encode,
 };
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
@@ -81,6 +81,8 @@ pub struct BackupRunReport {
     pub time_ms: u64,
     /// Number of objects in the new point.
     pub objects: u64,
+    /// Number of its contents that are only at the source of a move, and so not in the backup.
+    pub remote_objects: u64,
     /// Bytes of the new packs.
     pub bytes: u64,
     /// Number of new packs.
@@ -151,7 +153,7 @@ impl<'a> BackupRun<'a> {
     ) -> Result<BackupRunReport> {
         let context = repository.context.clone();
         context.show_progress("waiting while the store backs up its metadata");
-        let pinned_state: PinnedState = self.store.pull(&BackupRequest::Begin(self.id)).await?;
+        let (pinned_state, remote_objects) = self.store.begin_run(self.id).await?;
         let time_ms = context.clock.wall_ms();
         let CheckRecord {
             calendar,
@@ -200,6 +202,7 @@ impl<'a> BackupRun<'a> {
             generation: backup.info.generation,
             index: backup.state_after_replay().index,
             objects: pinned_state.objects,
+            remote_objects,
             missing_chunks: missing,
             key_id: context.keys[0].id(),
             master_key_digest: pinned_state
@@ -228,6 +231,7 @@ impl<'a> BackupRun<'a> {
             point: repository.add_point(point).await?,
             time_ms,
             objects: pinned_state.objects,
+            remote_objects,
             bytes: new_packs.iter().map(|pack| pack.size).sum(),
             packs: new_packs.len(),
             missing_chunks: missing,

@@ -48,6 +48,8 @@ pub struct CheckReport {
     pub point: FileName,
     /// The time of that point.
     pub time_ms: u64,
+    /// Number of its contents that are only at the source of a move, which no check asks.
+    pub remote_objects: u64,
     /// Why that point cannot be restored, if it has failed.
     pub failure: Option<String>,
     /// Damaged and missing files, and the points that they affect.
@@ -199,6 +201,7 @@ pub(crate) async fn run_check(
     let checked = CheckReport {
         point,
         time_ms: repository.points[&point].time_ms,
+        remote_objects: repository.points[&point].remote_objects,
         failure: point_findings.failure,
         problems,
         read_bytes,

@@ -95,6 +95,10 @@ pub struct Point {
     pub index: u64,
     /// Number of objects.
     pub objects: u64,
+    /// Number of contents that the store had not fetched yet from the store from which they move
+    /// in. The point names them, and lacks their bytes.
+    #[serde(default)]
+    pub remote_objects: u64,
     /// Number of chunks that the store could not read.
     #[serde(rename = "missing")]
     pub missing_chunks: u64,

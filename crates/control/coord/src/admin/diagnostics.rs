@@ -247,7 +247,9 @@ impl Coordinator {
         }
 
         let encoding = query::encoding(&tables, row.body)?;
+        let remote = meta::moving::remote_body(&tables, row.body, &body)?;
         Ok(ObjectRecord {
+            source: remote.map(|remote| remote.source),
             encryption: encoding.envelope.map(envelope_record),
             compressed_bytes: encoding.compressed.map(|compressed| compressed.length.0),
             bucket: name.bucket.as_str().to_string(),

@@ -114,11 +114,13 @@ pub(super) async fn serve(core: &Core, token_hash: &str, request: BackupRequest)
         BackupRequest::Describe => return Ok(encode(&describe(core, &tables, name, &site)?, &[])),
         BackupRequest::Begin(backup_run) => {
             describe(core, &tables, name.clone(), &site)?;
+            // The metadata backup is made between the two counts. Fetches lower the number
+            // meanwhile, and imports raise it.
+            let before = count_remote_bodies(&tables)?;
             drop(tables);
-            return Ok(encode(
-                &begin(core, name, token_hash, backup_run).await?,
-                &[],
-            ));
+            let pinned = begin(core, name, token_hash, backup_run).await?;
+            let remote = before.max(count_remote_bodies(&core.read().await?)?);
+            return Ok(encode(&pinned, &[encode(&remote, &[])]));
         }
         BackupRequest::List {
             backup_run,
@@ -205,12 +207,23 @@ fn describe(
                 .into(),
         ));
     }
+    // A fetch is no change by a user. But the source of a move may soon lose the fetched bytes, so
+    // the backup needs them just as soon.
+    let moves = meta::moving::all(tables)?;
+    let fetched: u64 = moves.iter().map(|(_, row)| row.fetched.count).sum();
+    let changes = core.last_user_change.load(Ordering::Relaxed) + fetched;
     Ok(StoreInfo {
         cluster_id: query::cluster(tables)?.map_or(0, |row| row.cluster_id),
         name,
         has_begun_a_run: site.has_begun_a_run,
-        revision: (core.term()?, core.last_user_change.load(Ordering::Relaxed)),
+        revision: (core.term()?, changes),
     })
+}
+
+/// Returns the number of contents whose bytes are only in the store from which they move in.
+fn count_remote_bodies(tables: &dyn Tables) -> Outcome<u64> {
+    let moves = meta::moving::all(tables)?;
+    Ok(moves.iter().map(|(_, row)| row.remote.count).sum())
 }
 
 fn intact_pin(site: &BackupRegistration, backup_run: u64) -> Outcome<Pin> {

@@ -72,7 +72,8 @@ pub enum BackupRequest {
     /// Returns a [`StoreInfo`].
     Describe,
     /// Pins the current state for the backup run with this id, so that its chunks are not deleted.
-    /// Returns a [`PinnedState`].
+    /// Returns a [`PinnedState`]. A second record follows with the number of contents that are only
+    /// at the source of a move, as a `u64`. A store of release 0.9.0 sends none.
     Begin(u64),
     /// Returns a [`Page`] of the [`Chunk`]s that the pinned state can need. If `since` is the id of
     /// the last complete backup run, the chunks that this run has already covered are left out.

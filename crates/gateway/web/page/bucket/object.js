@@ -197,7 +197,11 @@ function versionsView(chosen, versions) {
  * Returns the first chunks, or shards of stripes, with their copies.
  * @param {Admin.ObjectRecord} record
  */
-function places({ chunks, stripes = [], more }) {
+function places({ chunks, stripes = [], more, source }) {
+  if (source) {
+    return html`<h3>Where it is</h3>
+    <p>Its bytes are only at the target <code>${source}</code>, from which kvfs has yet to fetch them.</p>`;
+  }
   const nodes = new Map(clusterStatus()?.nodes.map(node => [node.addr, node]));
   const all = [...chunks, ...stripes.flatMap(stripe => stripe.shards)];
   /** @param {string} addr */

@@ -7,7 +7,8 @@ use std::io::{self, Write};
 use admin_api::AdminError;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use offsite::{CheckDepth, CheckReport, Repository};
+use domain::plural::counted_as;
+use offsite::{CheckDepth, CheckReport, PointState, Repository};
 use serde::Serialize;
 use serde_json::json;
 
@@ -54,6 +55,8 @@ struct Row {
     id: String,
     time: String,
     objects: u64,
+    /// The contents that were only at the source of a move, whose bytes the point lacks.
+    remote_objects: u64,
     state: &'static str,
     generation: u64,
     /// The id of the cluster secret that the restore point needs.
@@ -79,7 +82,8 @@ impl List {
             id: name.id(),
             time: format_time(point.time_ms),
             objects: point.objects,
-            state: repository.state(*name).into(),
+            remote_objects: point.remote_objects,
+            state: state_word(repository.state(*name), point.remote_objects),
             generation: point.generation,
             secret: point.key_id.clone(),
             has_secret: given_key_ids.contains(&point.key_id),
@@ -95,6 +99,7 @@ impl List {
         let value = json!({ "points": rows, "bytes": bytes, "problems": problems });
         session.show(&value, |out, _| {
             show_points(out, &rows)?;
+            show_remote(out, rows.last().map_or(0, |newest| newest.remote_objects))?;
             let more = if rows.len() > SHOWN_POINTS {
                 "; --output json lists all"
             } else {
@@ -185,8 +190,30 @@ pub(super) fn show_check(out: &mut dyn Write, checked: &CheckReport) -> io::Resu
         Some(why) => writeln!(out, "FAILED    {point}: {}", OneLine(why)),
         None => {
             let depth = depth_of_check(checked.read_bytes, checked.total_bytes);
-            writeln!(out, "checked   {point} can be restored; {depth}")
+            writeln!(out, "checked   {point} can be restored; {depth}")?;
+            show_remote(out, checked.remote_objects)
         }
+    }
+}
+
+/// Says how many objects of the last-named restore point only the source of a move has, if any.
+pub(super) fn show_remote(out: &mut dyn Write, objects: u64) -> io::Result<()> {
+    if objects == 0 {
+        return Ok(());
+    }
+    writeln!(
+        out,
+        "moving    {} only at the source of a move, so this point needs that source",
+        counted_as(objects, "object was", "objects were")
+    )
+}
+
+/// Returns the state of a point. One that needs the source of a move is never called complete.
+fn state_word(state: PointState, remote_objects: u64) -> &'static str {
+    if state.is_intact() && remote_objects > 0 {
+        "moving"
+    } else {
+        state.into()
     }
 }
 
@@ -256,6 +283,14 @@ fn show_points(out: &mut dyn Write, rows: &[Row]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_point_that_needs_the_source_of_a_move_is_not_complete() {
+        assert_eq!(state_word(PointState::Complete, 0), "complete");
+        assert_eq!(state_word(PointState::Complete, 1), "moving");
+        assert_eq!(state_word(PointState::Checked, 1), "moving");
+        assert_eq!(state_word(PointState::Failed, 1), "failed");
+    }
 
     #[test]
     fn check_that_reads_no_data_says_how_to_read_it() {

@@ -12,6 +12,7 @@ use membership::secret::forms;
 use offsite::{ChosenPoint, Point, Repository};
 use recovery::stopped::InstalledPoint;
 
+use super::inspect::show_remote;
 use super::place::{self, add_scratch_dir, format_time, open_target, select_point};
 use crate::confirmation::amount;
 use crate::errors::{BackupFault, WrongUsage};
@@ -58,6 +59,7 @@ pub(crate) async fn restore(session: &mut Session<'_>, arguments: &MetaRestore) 
     let mut value = serde_json::to_value(&restored)?;
     value["time"] = format_time(point.time_ms).into();
     value["id"] = name.id().into();
+    value["remote_objects"] = point.remote_objects.into();
     value["data_dir"] = dir.as_str().into();
     session.show(&value, |out, _| {
         show_result(out, &dir, point, &restored)?;
@@ -103,6 +105,7 @@ fn show_result(
         human(restored.space.full_bytes),
         human(restored.space.minimum_bytes)
     )?;
+    show_remote(out, point.remote_objects)?;
     if restored.lost_objects > 0 {
         let lost = restored.lost_objects;
         let lost = counted_as(lost, "object or version", "objects or versions");

@@ -14,7 +14,7 @@ use client::backups::StoreClient;
 use client::{Http, HttpAdmin};
 use offsite::{Calendar, PruneReport, Runner, RunnerOptions, StepReport, TargetFull};
 
-use super::inspect::{ensure_passed, show_check};
+use super::inspect::{ensure_passed, show_check, show_remote};
 use super::place::{TargetArgs, add_scratch_dir, format_time};
 use super::prune::{Retention, show_pruned};
 use crate::confirmation::{Ask, Loss, counted};
@@ -230,6 +230,7 @@ fn show(out: &mut dyn Write, outcome: &StepReport) -> io::Result<()> {
                 counted(count, "chunk")
             )?,
         }
+        show_remote(out, backup_run.remote_objects)?;
     }
     if outcome
         .backup_run

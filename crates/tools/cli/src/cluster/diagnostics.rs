@@ -154,6 +154,10 @@ impl Inspect {
             writeln!(out, "type      {}", OneLine(&record.content_type))?;
             writeln!(out, "etag      {}", record.etag)?;
             writeln!(out, "version   {} of {}", record.version, record.created_at)?;
+            if let Some(source) = &record.source {
+                let source = OneLine(source);
+                writeln!(out, "moving    its bytes are only at the target {source}")?;
+            }
 
             for chunk in &record.chunks {
                 writeln!(

@@ -7,6 +7,8 @@ use admin_api::endpoints::META_INFO;
 use admin_api::status::MetaInfo;
 use anyhow::Result;
 use clap::Args;
+use domain::record::ObjectName;
+use domain::{BucketName, ObjectKey};
 use http::HeaderMap;
 use s3_wire::authors;
 use serde::Serialize;
@@ -51,6 +53,9 @@ struct ObjectStat {
     /// Who has made this version. Only the administrator and operators see it.
     author: Option<String>,
     chunks: Option<u64>,
+    /// The target from which the bucket moves in, while the object's bytes are only there. Only the
+    /// administrator and operators see it.
+    source: Option<String>,
     /// `none`, `SSE-S3`, or `SSE-KMS` with its key. `None` if the session has no access key that
     /// may read the object through S3.
     encryption: Option<String>,
@@ -83,7 +88,7 @@ async fn one(session: &mut Session<'_>, target: &RemotePath) -> Result<()> {
     }
     let in_s3 = |name| of_s3.as_ref()?.get(name)?.to_str().ok();
 
-    let stat = ObjectStat {
+    let mut stat = ObjectStat {
         bucket: target.bucket.clone(),
         key: String::from_utf8_lossy(&target.key).into_owned(),
         size: text("content-length").parse().unwrap_or(0),
@@ -94,10 +99,15 @@ async fn one(session: &mut Session<'_>, target: &RemotePath) -> Result<()> {
         last_modified: text("last-modified"),
         author: in_s3(authors::HEADER).map(authors::from_header),
         chunks: text(api::routes::HEADER_CHUNKS).parse().ok(),
+        source: None,
         encryption: of_s3.as_ref().map(encryption),
         metadata: of_s3.as_ref().map(user_metadata),
         tags,
     };
+    // Whoever sees the author may also read the object's record. Others would only be refused.
+    if stat.author.is_some() && stat.chunks.is_none_or(|chunks| chunks == 0) {
+        stat.source = source_of(session, target).await;
+    }
 
     session.show(&stat, |out, stat| {
         writeln!(out, "{}/{}", stat.bucket, OneLine(&stat.key))?;
@@ -123,6 +133,10 @@ async fn one(session: &mut Session<'_>, target: &RemotePath) -> Result<()> {
         if let Some(chunks) = stat.chunks {
             writeln!(out, "  chunks    {chunks}")?;
         }
+        if let Some(source) = &stat.source {
+            let source = OneLine(source);
+            writeln!(out, "  moving    its bytes are only at the target {source}")?;
+        }
         if let Some(encryption) = &stat.encryption {
             let shown = if encryption == "none" {
                 "no"
@@ -138,6 +152,16 @@ async fn one(session: &mut Session<'_>, target: &RemotePath) -> Result<()> {
         }
         Ok(())
     })
+}
+
+/// Returns the target that has the only bytes of an object. Errors are ignored, because the other
+/// fields are useful without this one.
+async fn source_of(session: &Session<'_>, target: &RemotePath) -> Option<String> {
+    let name = ObjectName {
+        bucket: BucketName::parse(&target.bucket).ok()?,
+        key: ObjectKey::parse(&target.key).ok()?,
+    };
+    session.admin().ok()?.inspect(&name).await.ok()?.source
 }
 
 /// Describes the encryption in the words of `kvfs bucket info`.

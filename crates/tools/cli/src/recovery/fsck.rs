@@ -39,7 +39,8 @@ struct StoppedStoreArgs {
 /// Compare a backup of the metadata with the files of all disks.
 ///
 /// Reads every file and changes nothing. Exit codes: 0 if all replicas and shards are good, 10 if
-/// some are missing, 11 if objects or the newest changes in the backup cannot be read.
+/// some are missing or objects are only at the source of a move, 11 if objects or the newest
+/// changes in the backup cannot be read.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
@@ -66,8 +67,9 @@ Examples:
   kvfs recover --node /d1/kvfs /d2/kvfs --to saved         with the newest backup on these disks
 
 Encrypted objects need their master key: KVFS_CLUSTER_SECRET or --master-key-file. Exit code 11 \
-means that the export is incomplete. Either the listed objects are lost or lack their key, or the \
-newest metadata backup is incomplete, so that later objects are missing.")]
+means that the export is incomplete. Either the listed objects are lost, lack their key or are \
+only at the source of a move, or the newest metadata backup is incomplete, so that later objects \
+are missing.")]
 pub struct Recover {
     #[command(flatten)]
     store: StoppedStoreArgs,
@@ -191,8 +193,13 @@ fn show(out: &mut dyn Write, report: &Report) -> std::io::Result<()> {
         let nodes = report.nodes_not_given.join(", ");
         writeln!(out, "not checked, because no directory was given: {nodes}")?;
     }
+    if report.remote_objects > 0 {
+        let remote = counted_as(report.remote_objects, "version is", "versions are");
+        writeln!(out, "not checked: {remote} only at the source of a move")?;
+    }
     let verdict = match report.verdict {
         Verdict::Complete => "complete",
+        Verdict::Moving => "moving",
         Verdict::Reduced => "reduced",
         Verdict::Unreadable => "unreadable",
     };
@@ -236,6 +243,9 @@ impl Recover {
             for object in &recovered.unreadable {
                 writeln!(out, "lost: {}", OneLine(object))?;
             }
+            for object in &recovered.remote {
+                writeln!(out, "only at the source of a move: {}", OneLine(object))?;
+            }
             let (objects, bytes) = (recovered.objects, human(recovered.bytes));
             writeln!(
                 out,
@@ -258,6 +268,7 @@ impl Recover {
         })?;
         if recovered.unreadable.is_empty()
             && recovered.without_key.is_empty()
+            && recovered.remote.is_empty()
             && !store.has_unreadable_changes
         {
             Ok(())

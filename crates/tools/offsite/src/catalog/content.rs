@@ -7,11 +7,11 @@
 //! **Guarantee:** each chunk is compared with its SHA-256 before any of its bytes is written, and a
 //! read succeeds only if it has written exactly the size of the object.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use domain::encryption::Envelope;
 use domain::located::LocatedExtent;
-use domain::record::{BodyKind, ObjectRow};
+use domain::record::{BodyKind, BodyRow, ObjectRow};
 use domain::{ChunkId, LogPosition};
 use fsck::{DamagedFrame, Decompressor, Decryptor, ParentKeys};
 use meta::query;
@@ -32,6 +32,9 @@ pub enum UnreadableObject {
     /// The object is compressed, and cannot be decoded.
     #[error("{0}")]
     Undecodable(DamagedFrame),
+    /// The store had not fetched the object yet from the store from which its bucket moves in.
+    #[error("its bytes were only at the source of a move; choose a later point with --at")]
+    Remote,
 }
 
 impl Catalog {
@@ -43,7 +46,8 @@ impl Catalog {
     /// Returns the length of the first part of a multipart object, and otherwise its whole length.
     pub fn first_part_bytes(&self, object: &ObjectRow) -> Result<u64> {
         let body = query::body(&self.tables, object.body)?;
-        let Some(body) = body.filter(|body| body.kind == BodyKind::Parts) else {
+        let has_parts = |body: &BodyRow| matches!(body.kind, BodyKind::Parts | BodyKind::Remote(_));
+        let Some(body) = body.filter(has_parts) else {
             return Ok(object.size);
         };
         let parts = query::parts_of_body(&self.tables, object.body, &body)?;
@@ -71,11 +75,15 @@ impl Catalog {
         while let Some(id) = bodies.pop() {
             let body = query::body(&self.tables, id)?;
             let body = body.with_context(|| format!("the metadata lacks the body {id}"))?;
-            if body.kind == BodyKind::Parts {
-                let parts = query::parts_of_body(&self.tables, id, &body)?;
-                bodies.extend(parts.iter().rev().map(|part| part.body));
-            } else {
-                self.read_body(id, body.extents, keys, &mut write).await?;
+            match body.kind {
+                BodyKind::Parts => {
+                    let parts = query::parts_of_body(&self.tables, id, &body)?;
+                    bodies.extend(parts.iter().rev().map(|part| part.body));
+                }
+                BodyKind::Remote(_) => bail!(UnreadableObject::Remote),
+                BodyKind::Chunks | BodyKind::Stripes(_) => {
+                    self.read_body(id, body.extents, keys, &mut write).await?;
+                }
             }
         }
         ensure!(

@@ -77,6 +77,24 @@ tests:
           - { labels: '{alertname="KvfsDataCritical"}', value: 1 }
           - { labels: '{alertname="KvfsDataNotSafe"}', value: 1 }
 
+  - name: a move is quiet until it waits, or its source lacks objects
+    interval: 1m
+    input_series:
+      - { series: kvfs_ready, values: 1x90 }
+      - { series: kvfs_data_safe, values: 0x90 }
+      - { series: kvfs_data_moving, values: 1x80 0x9 }
+      - { series: kvfs_move_lost_objects, values: 0x80 2x9 }
+      - { series: 'kvfs_warnings{code="move-waits"}', values: 0x40 1x49 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 60m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 85m
+        exp_samples:
+          - { labels: '{alertname="KvfsMoveNeedsAttention"}', value: 1 }
+          - { labels: '{alertname="KvfsSourceLacksData"}', value: 1 }
+
   - name: a mirror that stays behind, and a full history
     interval: 1m
     input_series:

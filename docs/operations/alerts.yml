@@ -33,8 +33,9 @@ groups:
           description: Some chunks have one copy left, or as many shards as a read needs.
           runbook_url: docs/operations/recover/read-the-status.md#the-next-disk-failure-can-destroy-data
 
+      # A move from another store takes hours, and has the two alerts that follow.
       - alert: KvfsDataNotSafe
-        expr: max(kvfs_data_safe) == 0 unless max(kvfs_dns_runtime) == 1
+        expr: max(kvfs_data_safe) == 0 unless max(kvfs_dns_runtime) == 1 unless max(kvfs_data_moving) == 1
         for: 30m
         labels:
           severity: warning
@@ -42,6 +43,26 @@ groups:
           summary: The data has not been safe for 30 minutes
           description: Copies are missing, or nodes do not respond. `kvfs status` shows the reasons.
           runbook_url: docs/operations/recover/read-the-status.md#the-status-is-not-safe
+
+      - alert: KvfsSourceLacksData
+        expr: max(kvfs_move_lost_objects) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The source of a move lacks {{ $value }} objects that kvfs has not fetched"
+          description: Clients cannot read them. `kvfs status` names the next step.
+          runbook_url: docs/operations/recover/warnings.md#source-lacks-data
+
+      - alert: KvfsMoveNeedsAttention
+        expr: max by (code) (kvfs_warnings{code=~"move-waits|source-expires|freeing-stopped|move-incomplete"}) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A move from another store has the warning {{ $labels.code }}"
+          description: Keep the other store running. `kvfs status` names the next step.
+          runbook_url: "docs/operations/recover/warnings.md#{{ $labels.code }}"
 
       - alert: KvfsAuditsOverdue
         expr: max(kvfs_audit_age_seconds) > 7200

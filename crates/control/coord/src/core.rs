@@ -49,6 +49,10 @@ use crate::core::gateway_reports::GatewayReports;
 use crate::core::inventory_checks::InventoryChecks;
 use crate::core::probes::Probe;
 
+/// For each body and its reference count, the names of the first rows that refer to it. `None`
+/// while the search has not ended.
+pub(crate) type HolderSearches = BTreeMap<(domain::LogPosition, u32), Option<Vec<String>>>;
+
 /// State that requests and loops share.
 pub(crate) struct Core {
     pub group: Group,
@@ -89,6 +93,8 @@ pub(crate) struct Core {
     pub check: Mutex<CheckReport>,
     /// The objects that cannot be read. `None` until they were searched for.
     pub damaged: Mutex<Option<Damaged>>,
+    /// The searches for what refers to contents that the source of a move has lost.
+    pub lost_holders: Mutex<HolderSearches>,
     /// Identifies the gateway that applies the lifecycle rules, by the id of its lease.
     pub lifecycle_turn: Mutex<Option<domain::LogPosition>>,
     /// The number of missing or damaged files that checks have found, and no event mentions yet.

@@ -12,6 +12,7 @@
 //! | every node was compared with the records since its last start | the inventory checks |
 //! | the metadata is the newest, and no reference count is wrong | regression counters; the hold |
 //! | no registered node belongs to another cluster | the probes |
+//! | no bytes are only in a store from which a bucket moves in | the counters of the moves |
 //!
 //! Regression counters reveal metadata that is older than the disks, and a wrong reference count
 //! puts all deletes on *hold*.
@@ -33,6 +34,7 @@ mod history_space;
 mod incomplete;
 pub(crate) mod leader;
 pub(crate) mod margin;
+pub(crate) mod moves;
 pub(crate) mod offsite;
 mod passes;
 pub(crate) mod sites;
@@ -44,13 +46,14 @@ use std::time::Duration;
 
 use admin_api::repair::{CheckReport, DataReport};
 use api::MetaError;
-use domain::NodeId;
 use domain::capacity::device_of;
 use domain::margins::Margins;
 use domain::member::Address;
+use domain::moving::MoveRow;
 use domain::record::{ClusterRow, HoldingRow, Paused, RepairCause, ScanRow, TotalsRow, UnitCount};
 use domain::registry::NodeRow;
 use domain::repair::Rank;
+use domain::{BucketName, NodeId};
 use health::Deployment;
 use health::facts::DataFacts;
 use meta::{Tables, query, totals};
@@ -194,7 +197,8 @@ pub(crate) fn report(
     report.created_again_seconds = again.map(|left| left.as_secs());
 
     let is_planned = facts.placement.is_complete(cluster.epoch);
-    health::record_data(&mut report, &data_facts(&facts, cluster), deployment);
+    let of_data = data_facts(&facts, cluster, &meta::moving::all(tables)?);
+    health::record_data(&mut report, &of_data, deployment);
     report.disks_may_fail = is_planned
         .then(|| disks_may_fail(core, &facts, nodes))
         .flatten();
@@ -374,7 +378,7 @@ pub(crate) fn unreachable(
 }
 
 /// Returns the facts that decide, with the counts of chunks, whether the data is `safe`.
-fn data_facts(facts: &Facts, cluster: &ClusterRow) -> DataFacts {
+fn data_facts(facts: &Facts, cluster: &ClusterRow, moves: &[(BucketName, MoveRow)]) -> DataFacts {
     let mut health_of_chunks = facts.totals.units.keys();
     DataFacts {
         may_be_unreadable: facts.margins.without(&[]) == Some(0),
@@ -388,6 +392,8 @@ fn data_facts(facts: &Facts, cluster: &ClusterRow) -> DataFacts {
         hold: cluster.hold(),
         needs_data_restore: facts.needs_data_restore,
         foreign: facts.foreign.clone(),
+        remote: moves.iter().map(|(_, row)| row.remote).sum(),
+        lost_at_sources: moves.iter().map(|(_, row)| row.lost).sum(),
     }
 }
 

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use crate::backups::{log_backups, node_backups, restore_test};
 use crate::core::{Core, Repair};
 use crate::deletion::{gc, lost_changes, trim};
-use crate::health::margin;
+use crate::health::{margin, moves};
 use crate::nodes::heartbeat;
 use crate::repair::{convert, damaged_objects, inventory_check, reconcile, scan, scrub};
 use crate::{events, forks, leases, levels, log_replicas, usage};
@@ -96,6 +96,7 @@ async fn lead(core: &Arc<Core>, term: u64) {
     loops.spawn(essential("placement scan", scan::run(core.clone())));
     loops.spawn(essential("repairs", reconcile::run(core.clone())));
     loops.spawn(essential("margin", margin::run(core.clone())));
+    loops.spawn(essential("lost objects", moves::run(core.clone())));
     loops.spawn(essential("conversions", convert::run(core.clone())));
     loops.spawn(essential("audits", inventory_check::run(core.clone())));
     loops.spawn(essential("scrubbing", scrub::run(core.clone())));

@@ -89,6 +89,7 @@ impl Coordinator {
                 bad_files: Default::default(),
                 check_again: AtomicBool::new(false),
                 damaged: Mutex::default(),
+                lost_holders: Mutex::default(),
                 lifecycle_turn: Mutex::default(),
                 queue_margin: Mutex::default(),
                 inventory_checks: Mutex::default(),

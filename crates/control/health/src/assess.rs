@@ -7,7 +7,7 @@ pub(crate) mod hardware;
 pub(crate) mod next_step;
 pub(crate) mod warnings;
 
-use admin_api::repair::{DataState, Reason};
+use admin_api::repair::{DataReport, DataState, Reason};
 use admin_api::status::ClusterStatus;
 use admin_api::status::data_health::HealthCode;
 use admin_api::status::finding::StatusFinding;
@@ -101,9 +101,10 @@ pub(crate) fn assess(status: &ClusterStatus) -> Assessment {
 }
 
 /// Returns the code that follows from the state of the data alone.
-pub(crate) fn code_of(state: DataState) -> HealthCode {
-    match state {
+pub(crate) fn code_of(report: &DataReport) -> HealthCode {
+    match report.state {
         DataState::Safe => HealthCode::Safe,
+        DataState::Checking if report.are_disks_safe() => HealthCode::Moving,
         DataState::Checking => HealthCode::Checking,
         DataState::Reduced => HealthCode::Reduced,
         DataState::Unreadable => HealthCode::Unreadable,
@@ -117,15 +118,18 @@ fn code(status: &ClusterStatus, has_caveat: bool) -> HealthCode {
     let is_restored = hold.as_ref().is_some_and(HoldCause::is_cluster_restore)
         && !has_warning(status, WarningCode::DataRestoreNeeded);
     let is_expected = |reason: &Reason| match reason {
-        Reason::Critical | Reason::TooFewNodes => true,
+        Reason::Critical | Reason::TooFewNodes | Reason::OnlyAtSource => true,
         Reason::OnHold => is_restored,
         _ => false,
     };
     let is_unprotected = has_one_disk(status) && data.reason_codes.iter().all(is_expected);
-    match code_of(data.state) {
+    let is_moving = data.reason_codes.contains(&Reason::OnlyAtSource);
+    match code_of(data) {
         HealthCode::Unreadable => HealthCode::Unreadable,
+        // Scripts accept a store with one disk as complete, so the move must take precedence.
+        _ if is_unprotected && is_moving => HealthCode::Moving,
         _ if is_unprotected => HealthCode::Unprotected,
-        HealthCode::Safe if has_caveat => HealthCode::Checking,
+        HealthCode::Safe | HealthCode::Moving if has_caveat => HealthCode::Checking,
         code => code,
     }
 }

@@ -10,6 +10,7 @@ mod feeds;
 mod history_space;
 pub(crate) mod keys;
 mod latency;
+mod moves;
 mod servers;
 mod sites;
 #[cfg(test)]
@@ -52,5 +53,6 @@ fn of_leader(status: &ClusterStatus, facts: &Facts, leader: &LeaderFacts) -> Vec
     problems.extend(facts.size.warnings().into_iter().map(Problem::NearLimit));
     problems.extend(disks::all(status, &leader.disks));
     problems.extend(feeds::all(&leader.feeds, leader.restore.is_paused));
+    problems.extend(moves::all(status, leader));
     problems
 }

@@ -15,11 +15,13 @@ use admin_api::status::{CoordInfo, OffsiteInfo};
 use domain::feed::{FeedRow, Reader};
 use domain::hold::Hold;
 use domain::member::Address;
+use domain::moving::Amount;
 use domain::sizing::limits::Size;
 use domain::{NodeId, Scheme};
 use membership::Roster;
 use membership::losses::Losses;
 
+use crate::problem::moves::LostObject;
 use crate::problem::{Absence, DiskBlocker, Merge, Problem};
 use crate::text::deployment::Deployment;
 
@@ -65,6 +67,10 @@ pub struct DataFacts {
     pub needs_data_restore: bool,
     /// The disks that belong to another cluster.
     pub foreign: Vec<Address>,
+    /// The contents that are only in the stores from which their buckets move in, their *sources*.
+    pub remote: Amount,
+    /// The part of `remote` that those sources lack.
+    pub lost_at_sources: Amount,
 }
 
 /// The facts that only the leading coordinator knows.
@@ -84,6 +90,8 @@ pub struct LeaderFacts {
     pub feeds: Vec<FeedFacts>,
     /// The space that the histories of buckets compete for.
     pub history_space: HistorySpace,
+    /// One example for each of the first moving buckets whose source lacks objects.
+    pub lost_at_sources: Vec<LostObject>,
 }
 
 /// A member of the Raft group.

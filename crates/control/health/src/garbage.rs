@@ -10,10 +10,10 @@ use domain::registry::NodeState;
 /// Marks the drained disks that have only garbage left, and stops calling garbage missing.
 pub(crate) fn explain(status: &mut ClusterStatus) {
     let data = &status.data;
+    let is_complete = data.are_disks_safe();
     // While the leader is checking, it may not have found all files that have to move.
-    let is_moved = data.state != DataState::Checking
+    let is_moved = (is_complete || data.state != DataState::Checking)
         && [data.waiting, data.misplaced, data.copy_bytes] == [0; 3];
-    let is_complete = data.state == DataState::Safe;
     for node in &mut status.nodes {
         let is_leaving = node.state == NodeState::Draining && node.copies > 0;
         node.has_only_garbage = is_leaving && is_moved && status.garbage > 0;

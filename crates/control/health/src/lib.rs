@@ -38,6 +38,7 @@ pub use crate::detect::keys::built_in_key as built_in_key_problem;
 use crate::facts::{DataFacts, Facts, GatewayFacts};
 pub use crate::json::{notices, warnings};
 pub use crate::problem::latency::{Delay, SlowDisk, SlowLink};
+pub use crate::problem::moves::{LostHolders, LostObject, MoveFault, MoveProblem};
 pub use crate::problem::{
     Absence, BackupFault, Conflict, DiskBlocker, DiskContent, Merge, Misfit, MoveBlocker,
     OffsiteFault, Problem, ReaderFault, Resource,

@@ -4,6 +4,7 @@
 //! sentence in `text`. A *unit* is a chunk or a stripe.
 
 pub(crate) mod latency;
+pub(crate) mod moves;
 pub(crate) mod severity;
 
 use std::time::Duration;
@@ -15,8 +16,10 @@ use domain::Scheme;
 use domain::failure_forecast::UploadProblem;
 use domain::hold::{Hold, HoldCause};
 use domain::member::{Address, DiskId};
+use domain::moving::Amount;
 
 use self::latency::{SlowDisk, SlowLink};
+use self::moves::MoveProblem;
 use crate::remedy::Remedy;
 
 /// Something that an operator should know about a store.
@@ -58,6 +61,10 @@ pub enum Problem {
     OtherCluster(Vec<Address>),
     /// The gateway cannot decrypt an enabled KMS key.
     KeyLocked { key: String, error: String },
+    /// These contents have not been fetched from the store from which their buckets move in.
+    OnlyAtSource(Amount),
+    /// That store lacks this many contents that have not been fetched.
+    LostAtSource(u64),
 
     // The availability of the store.
     /// Uploads fail.
@@ -111,6 +118,10 @@ pub enum Problem {
     /// Some buckets have a mirror, and `without` others have none. With many readers, that number
     /// is only an upper bound.
     BucketsWithoutMirror { without: u64, all: u64, is_exact: bool },
+
+    // Moves from other stores.
+    /// The move of some buckets needs an operator.
+    Move(MoveProblem),
 
     // Histories and the readers of feeds.
     /// A history is close to its limit in bytes.

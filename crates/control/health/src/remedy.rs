@@ -4,6 +4,7 @@ use std::fmt::{self, Display};
 
 use admin_api::recovery::restore::RestoreRecord;
 use admin_api::status::warning::Step;
+use domain::version::VersionId;
 use membership::command_key;
 
 /// A command that solves a problem. It is displayed as a complete command line.
@@ -73,6 +74,8 @@ pub enum Remedy {
     GiveUpMasterKey,
     /// Lets this bucket keep its replaced objects for a week.
     KeepHistory(String),
+    /// Deletes a version for good. The `object` is safe to paste into a shell.
+    DeleteVersion { object: String, id: VersionId },
 }
 
 impl Remedy {
@@ -100,6 +103,7 @@ impl Remedy {
                 | Self::CatchUp
                 | Self::ChooseGeneration(_)
                 | Self::GiveUpMasterKey
+                | Self::DeleteVersion { .. }
         )
     }
 }
@@ -143,6 +147,7 @@ impl Display for Remedy {
             Self::CreateUserKey(user) => write!(f, "kvfs user key {user}"),
             Self::GiveUpMasterKey => f.write_str("kvfs kms give-up"),
             Self::KeepHistory(bucket) => write!(f, "kvfs bucket history {bucket} --keep 7d"),
+            Self::DeleteVersion { object, id } => write!(f, "kvfs rm {object} --version {id}"),
         }
     }
 }

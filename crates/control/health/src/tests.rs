@@ -1,5 +1,7 @@
 //! Tables of cases. Each case changes the status of a healthy cluster of three servers.
 
+mod moves;
+
 use admin_api::keys::kms::NamedKeys;
 use admin_api::repair::{DataState, GcReport, Reason};
 use admin_api::status::data_health::HealthCode::{

@@ -9,6 +9,7 @@ pub(crate) mod disk_problem;
 mod failures;
 pub(crate) mod figures;
 mod latency;
+mod moves;
 mod phrases;
 pub(crate) mod problems;
 pub(crate) mod remedies;
@@ -70,11 +71,12 @@ pub(crate) fn describe(assessment: &Assessment, status: &ClusterStatus) -> Descr
             .map(|advice| steps::advice(advice, report)),
         next,
         hardware: figures::hardware(status, counts),
+        other_files: figures::other_files(status),
         repair: figures::repair(report),
         metadata: Some(figures::metadata(status)),
         backup: Some(figures::backup(status)),
         sites: sites::describe(&status.replication, &status.readers),
-        moves: Vec::new(),
+        moves: moves::describe(status, code),
         counts,
     };
     Description { verdict, summary }
@@ -128,13 +130,17 @@ fn data(
     });
     let loss = hidden_loss.unwrap_or("no data is lost");
     let on_one_disk = || format!("{loss}, but all data is on one disk, without a second copy");
+    let is_only_held = matches!(
+        report.reason_codes[..],
+        [Reason::OnHold] | [Reason::OnHold, Reason::OnlyAtSource]
+    );
     let mut first = match assessment.code {
         HealthCode::Safe => match &assessment.weakness {
             Some(weakness) => format!("{loss}, but {}", failures::weakness(weakness)),
             None => format!("{loss}, and all copies and shards exist"),
         },
         HealthCode::Unprotected => on_one_disk(),
-        HealthCode::Moving => format!("{loss}, but some objects are only at their source"),
+        HealthCode::Moving => format!("{loss}, but the store still depends on another one"),
         HealthCode::Reduced if counts.incomplete == 0 => loss.into(),
         HealthCode::Reduced if has_one_disk(status) && status.unreachable == 0 => on_one_disk(),
         HealthCode::Reduced => format!(
@@ -145,7 +151,7 @@ fn data(
         ),
         HealthCode::Unreadable => unreadable(status),
         // No check is running, and the next sentence explains the hold.
-        HealthCode::Checking if report.reason_codes == [Reason::OnHold] => {
+        HealthCode::Checking if is_only_held => {
             hidden_loss.unwrap_or("no data is known to be lost").into()
         }
         HealthCode::Checking if !report.reasons.is_empty() => format!(
@@ -207,8 +213,9 @@ fn unreadable(status: &ClusterStatus) -> String {
 /// Says whether clients can read and write.
 fn clients(assessment: &Assessment, status: &ClusterStatus) -> String {
     let forecast = status.failure_forecast.as_ref();
-    let reads_all =
-        assessment.code != HealthCode::Unreadable && forecast.is_none_or(|now| now.has_all_data);
+    let reads_all = assessment.code != HealthCode::Unreadable
+        && forecast.is_none_or(|now| now.has_all_data)
+        && !status.moves.iter().any(moves::fails_reads);
     let reads = if reads_all {
         "can read"
     } else {

@@ -45,7 +45,8 @@
 //! metadata does not know. A recovery ends that hold itself, once it has compared the disks with
 //! the metadata. The hold of a restore lasts until `kvfs cluster resume`, so that the operator can
 //! still choose another restore point. Until then, a restore also pauses replication, notifications
-//! and lifecycle rules.
+//! and lifecycle rules. Either hold also waits until the source of a move has confirmed the objects
+//! that only it should have (see [`command::hold`]).
 //!
 //! # Who does what
 //!

@@ -13,7 +13,8 @@ pub enum DataState {
     /// Every chunk and stripe has all its replicas and shards, and all nodes were compared with the
     /// metadata.
     Safe,
-    /// Nothing is known to be missing, but not everything was compared yet.
+    /// Nothing is known to be missing, but not everything was compared yet, or some bytes are only
+    /// at the source of a move.
     #[default]
     Checking,
     /// Everything can be read, but something is missing.
@@ -148,6 +149,19 @@ pub struct DataReport {
     /// The long-running background tasks, such as a scrub, ordered by kind.
     #[serde(default)]
     pub passes: Vec<Pass>,
+}
+
+impl DataReport {
+    /// Returns whether the data on the disks is safe, whatever the source of a move has or lacks.
+    pub fn are_disks_safe(&self) -> bool {
+        let is_about_source =
+            |code: &Reason| [Reason::OnlyAtSource, Reason::LostAtSource].contains(code);
+        // A reason that a gateway has added has no code.
+        self.state == DataState::Safe
+            || !self.reason_codes.is_empty()
+                && self.reason_codes.len() == self.reasons.len()
+                && self.reason_codes.iter().all(is_about_source)
+    }
 }
 
 /// The state of a complete check.

@@ -130,6 +130,14 @@ impl NodeInfo {
         })
     }
 
+    /// Returns the bytes on the node's drive that belong to none of `all` nodes, if they fill at
+    /// least a tenth of it. Less than that is the usual overhead of a file system and of the store.
+    pub fn other_bytes<'a>(&self, all: impl IntoIterator<Item = &'a Self>) -> Option<u64> {
+        let spaces = Vec::from_iter(all.into_iter().filter_map(Self::space));
+        let bytes = self.space()?.other_bytes(&spaces);
+        (bytes > self.total_bytes? / 10).then_some(bytes)
+    }
+
     /// Returns the node as an input for the prediction of free space.
     pub fn capacity(&self) -> capacity::Disk {
         let accepts = self.health != Health::Down && self.incarnation.is_some();

@@ -91,7 +91,7 @@ export async function open({ draw }) {
     return html`${repair.notice(status)}${(isEmpty && overview.welcome(status)) || overview.summary(status, !isEmpty)}
       ${isEmpty && caller().may_create_buckets ? firstSteps(status, usage) : figures(status, usage, known.traffic)}
       <div class="two">
-        <div>${repair.view(status)}${findings(known.doctor)}${overview.evidence(status)}</div>
+        <div>${overview.moving(status)}${repair.view(status)}${findings(known.doctor)}${overview.evidence(status)}</div>
         <div>${largest(known.usage?.buckets ?? [])}${overview.nodeList(status)}${activity.recent(known.events?.events ?? [])}</div>
       </div>`;
   }

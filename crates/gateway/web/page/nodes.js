@@ -120,7 +120,7 @@ function lossOf({ data }) {
       old disk can still be read, cancel, and mount it again.</p>`;
   }
   // All other reasons mean that the store does not know yet whether something is missing.
-  const counted = ['critical', 'reduced', 'too-few-nodes', 'unreachable', 'half-away'];
+  const counted = ['critical', 'reduced', 'too-few-nodes', 'unreachable', 'half-away', 'only-at-source', 'lost-at-source'];
   const isKnown = data.reasons.every((_, nth) => counted.includes(data.reason_codes[nth]));
   return isKnown
     ? html`<p><strong>No data is lost.</strong> The other disks have a copy of everything that was on the old disk.</p>`

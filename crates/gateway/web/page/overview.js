@@ -15,12 +15,16 @@ const MOST_NAMED = 24;
 /** The findings list the problems beyond this number. */
 const MOST_PROBLEMS = 3;
 
+/** Number of moving buckets that get a progress bar. */
+const MOST_MOVES = 5;
+
 const TITLES = {
   safe: 'No copies are missing.',
   unprotected: 'Your data is unprotected.',
   reduced: 'Copies are missing.',
   unreadable: 'Some data cannot be read.',
   unavailable: 'The store is unavailable.',
+  moving: 'Data is still moving in.',
 };
 
 /** The browser remembers under this name that its owner needs no warning about a single disk. */
@@ -114,6 +118,27 @@ function ladder({ complete, incomplete, unreadable }, { unreachable, health }) {
     </tr>`)}</tbody></table>`;
 }
 
+/**
+ * Returns the progress of the buckets that move in from other stores.
+ * @param {{ health: Admin.HealthSummary, moves?: Admin.MoveState[] }} status
+ */
+export function moving({ health, moves = [] }) {
+  /** @param {Admin.MoveState} state */
+  const row = ({ bucket, fetched, remote }) => {
+    const all = fetched.bytes + remote.bytes;
+    return html`<li class="node"><strong>${bucket}</strong><span class="small">${part(fetched.bytes, all)} fetched</span>
+      <span class="fill" aria-hidden="true"><i .style=${`width:${(100 * fetched.bytes) / all}%`}></i></span></li>`;
+  };
+  const unfinished = moves.filter(it => it.remote.bytes > 0).sort((a, b) => b.remote.bytes - a.remote.bytes);
+  // The first sentence of each source begins with the name of a bucket, which must not get a capital letter.
+  /** @param {string} text */
+  const line = text => html`<p class="cause">${prose(moves.some(it => text.startsWith(it.bucket)) ? `${text}.` : sentence(text))}</p>`;
+  return when(health.moves?.length, () => html`<section aria-labelledby="moving">
+    <header><h2 id="moving">Moving in</h2></header>
+    <ul>${unfinished.slice(0, MOST_MOVES).map(row)}</ul>${health.moves?.map(line)}
+  </section>`);
+}
+
 /** Returns the state of a node, or the room on its disk. */
 function detail(node) {
   if (isAway(node) || node.state === 'Draining' || !node.total_bytes) return stateOf(node);
@@ -135,6 +160,7 @@ export function nodeList({ nodes, health }) {
     <div class=${isDense ? 'domains dense' : 'domains'}>${domains.map(([name, members]) => html`<div>
       ${domains.length > 1 ? html`<h3 class="soft small">${name}</h3>` : nothing}
       <ul>${members.map(isDense ? column : named)}</ul></div>`)}</div>
+    ${when(health.other_files, () => html`<p class="cause soft small">${sentence(health.other_files)}</p>`)}
   </section>`;
 }
 

@@ -33,7 +33,7 @@ export function remember({ data, nodes, health }) {
   if (node && isAway(node)) {
     // The node has failed again after its repair, so the notice would confuse.
     if (replaced.end) replaced = undefined;
-  } else if (node && data.state === 'safe') {
+  } else if (node && (data.state === 'safe' || health?.code === 'moving')) {
     replaced.end ??= Date.now();
   }
 

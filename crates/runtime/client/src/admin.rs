@@ -179,7 +179,7 @@ impl HttpAdmin {
             // separate roles, which have no such check.
             Err(AdminError::NotFound(_)) => {
                 let status = self.fetch(&endpoints::STATUS).await?;
-                Ok(status.data.state != DataState::Unreadable)
+                Ok(status.data.state != DataState::Unreadable || status.data.are_disks_safe())
             }
             Err(error) => Err(error),
         }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use admin_api::buckets::history::CursorInfo;
 use admin_api::buckets::usage::BucketUsage;
 use admin_api::repair::{DataReport, DataState};
+use admin_api::status::data_health::HealthCode;
 use admin_api::status::warning::WarningCode;
 use admin_api::status::{ClusterStatus, MetaInfo};
 use api::{ChunkStore, NodeStatus};
@@ -16,6 +17,7 @@ use bootstrap::metrics::Value::{Counter, Gauge, Gauges};
 use bootstrap::metrics::{ByLabel, Metrics, Row};
 use consensus::{FileSizes, Group};
 use coord::Coordinator;
+use domain::moving::MoveState;
 use domain::view::Health;
 use futures_util::future::join_all;
 use objects::Objects;
@@ -98,6 +100,18 @@ const CLUSTER: &[Row<ClusterSample>] = &[
         Gauge(|state| Some(state.status()?.consensus.checkpointed))),
     ("kvfs_data_safe", "1 if all data is complete and was compared with the metadata",
         Gauge(|state| Some((state.data()?.state == DataState::Safe).into()))),
+    ("kvfs_data_moving", "1 if the data is unsafe only because a move has yet to fetch objects",
+        Gauge(ClusterSample::is_moving)),
+    ("kvfs_move_remote_objects", "Objects whose bytes are only at the source of a move",
+        Gauge(|state| state.of_moves(|of| of.remote.count))),
+    ("kvfs_move_remote_bytes", "Bytes that moves have yet to fetch from their sources",
+        Gauge(|state| state.of_moves(|of| of.remote.bytes))),
+    ("kvfs_move_lost_objects", "Objects that were not fetched, and that their source lacks",
+        Gauge(|state| state.of_moves(|of| of.lost.count))),
+    ("kvfs_move_freed_bytes", "Bytes that the current moves have deleted at their sources",
+        Gauge(|state| state.of_moves(|of| of.freed.bytes))),
+    ("kvfs_move_bytes_per_second", "Bytes that moves fetch per second",
+        Gauge(|state| state.of_moves(|of| of.bytes_per_second))),
     ("kvfs_data_disks_may_fail", "Disks that may fail at the same time without loss",
         Gauge(|state| state.data()?.disks_may_fail.map(u64::from))),
     ("kvfs_compression_saved_bytes",
@@ -312,10 +326,23 @@ impl ClusterSample {
 
     fn unreadable_objects(&self) -> Option<u64> {
         let data = self.data()?;
+        let lost_at_sources = self.of_moves(|of| of.lost.count)?;
         match data.state {
-            DataState::Unreadable => data.unreadable_objects,
-            _ => Some(0),
+            DataState::Unreadable if !data.are_disks_safe() => {
+                Some(data.unreadable_objects? + lost_at_sources)
+            }
+            _ => Some(lost_at_sources),
         }
+    }
+
+    fn is_moving(&self) -> Option<u64> {
+        let verdict = self.status()?.verdict.as_ref().filter(|_| self.is_leader)?;
+        Some((verdict.code == HealthCode::Moving).into())
+    }
+
+    /// Returns the sum of a number over all buckets that move in from other stores.
+    fn of_moves(&self, number: fn(&MoveState) -> u64) -> Option<u64> {
+        Some(self.status()?.moves.iter().map(number).sum())
     }
 
     fn repair_units(&self) -> ByLabel {

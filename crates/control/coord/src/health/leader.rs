@@ -15,7 +15,7 @@ use health::Absence;
 use health::facts::{BackupFacts, DiskFacts, FeedFacts, LeaderFacts, MemberFacts, SharedHost};
 use meta::{Table, Tables, backups, query};
 
-use super::{history_space, offsite};
+use super::{history_space, moves, offsite};
 use crate::backups::backup_body;
 use crate::backups::dependencies::RestoreSecrets;
 use crate::core::Core;
@@ -37,6 +37,7 @@ pub(crate) fn facts(
         offsite: offsite::backups(tables, core.clock.wall_ms())?,
         disks: of_disks(core, tables, nodes)?,
         history_space: history_space::facts(core, tables)?,
+        lost_at_sources: moves::lost_objects(&core.lost_holders, tables)?,
         feeds,
     })
 }

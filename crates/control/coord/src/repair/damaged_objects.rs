@@ -15,7 +15,7 @@ use domain::feed::replication::FailureQuery;
 use domain::repair::Rank;
 use domain::stripe::ClassUnit;
 use domain::{BucketName, LogPosition};
-use meta::{Tables, backups, feed, holders, query};
+use meta::{Table, Tables, backups, feed, holders, query};
 
 use crate::core::{Core, Damaged};
 
@@ -104,14 +104,29 @@ pub(crate) async fn find(core: &Core, units: &BTreeSet<ClassUnit>) -> Result<Dam
         units: units.len() as u64,
         ..Damaged::default()
     };
-    for table in holders::TABLES.into_iter().filter(|_| !units.is_empty()) {
+    if !units.is_empty() {
+        visit_holders(core, |tables, _, name, body| {
+            damaged.add(tables, units, name, body)
+        })
+        .await?;
+    }
+    Ok(damaged)
+}
+
+/// Calls `visit` with the table, the name and the body of each row that refers to user data. It
+/// pauses for as long as it works.
+pub(crate) async fn visit_holders(
+    core: &Core,
+    mut visit: impl FnMut(&dyn Tables, Table, String, LogPosition) -> Result<(), MetaError> + Send,
+) -> Result<(), MetaError> {
+    for table in holders::TABLES {
         let mut after = None;
         loop {
             let begun = core.clock.monotonic();
             let tables = core.read().await?;
             let (page, next) = holders::page(&tables, table, after.as_deref(), PAGE)?;
             for (name, body) in page {
-                damaged.add(&tables, units, name, body)?;
+                visit(&tables, table, name, body)?;
             }
             drop(tables);
             after = next;
@@ -121,7 +136,7 @@ pub(crate) async fn find(core: &Core, units: &BTreeSet<ClassUnit>) -> Result<Dam
             tokio::time::sleep(core.clock.monotonic().saturating_sub(begun)).await;
         }
     }
-    Ok(damaged)
+    Ok(())
 }
 
 /// Returns the damaged buckets whose content another site may have: those that have a replication

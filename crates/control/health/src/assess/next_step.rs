@@ -47,6 +47,8 @@ pub(crate) enum Advice {
     WaitForRebuild,
     WaitForChecks,
     WaitForMoves,
+    WaitForFetch,
+    FinishMove,
     EvenOutServers,
     AddDevice,
     FindSingleCopies,
@@ -76,6 +78,10 @@ pub(super) fn choose(status: &ClusterStatus, code: HealthCode) -> Option<Next> {
         Next::RestoreObjects
     } else if report.reason_codes.contains(&Reason::MayBeUnreadable) {
         Next::BringDisksBack
+    } else if report.reason_codes.contains(&Reason::LostAtSource) {
+        let mut warnings = status.warnings.iter();
+        let warning = warnings.find(|warning| warning.code == WarningCode::SourceLacksData);
+        Next::Given(warning?.next.clone()?)
     } else {
         Next::UnlockKeys
     })
@@ -107,6 +113,7 @@ pub(super) fn advise(
         }
         HealthCode::Reduced => Advice::WaitForRebuild,
         HealthCode::Checking => Advice::WaitForChecks,
+        HealthCode::Moving => Advice::WaitForFetch,
         _ => match weakness {
             Some(_) if report.misplaced > 0 => Advice::WaitForMoves,
             Some(Weakness::NeededServers(_)) => Advice::EvenOutServers,
@@ -115,6 +122,7 @@ pub(super) fn advise(
             None if next.is_some() => return None,
             None if !status.warnings.is_empty() => Advice::ReadWarnings,
             None if report.paused != Paused::Nothing => Advice::ResumeRepairs,
+            None if !status.moves.is_empty() => Advice::FinishMove,
             None => Advice::Nothing,
         },
     })

@@ -73,6 +73,8 @@ pub(super) fn urgency(code: WarningCode) -> Urgency {
         WarningCode::SchemeMisfit
         | WarningCode::PoorSpread
         | WarningCode::RulesPaused
+        | WarningCode::FreeingStopped
+        | WarningCode::MoveIncomplete
         | WarningCode::BuiltInKey => Urgency::Improvement,
         WarningCode::OffsiteBehind
         | WarningCode::BackupFails

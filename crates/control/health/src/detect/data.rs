@@ -14,10 +14,13 @@ pub(crate) fn all(report: &DataReport, facts: &DataFacts) -> Vec<Problem> {
     // Outdated metadata also causes a hold, and is a problem of its own.
     let hold = facts.hold.clone().filter(|_| !facts.is_outdated);
     let has_unreachable = facts.unreachable_files > 0;
+    let lost = facts.lost_at_sources.count;
+    let remote = facts.remote.minus(facts.lost_at_sources);
 
     let problems = [
         (report.unreadable > 0).then_some(Problem::Unreadable(report.unreadable)),
         facts.may_be_unreadable.then_some(Problem::MayBeUnreadable),
+        (lost > 0).then_some(Problem::LostAtSource(lost)),
         (report.critical > 0).then_some(critical),
         (report.reduced > 0).then_some(Problem::Reduced(report.reduced)),
         (report.waiting > 0).then_some(Problem::TooFewDisks(report.waiting)),
@@ -33,6 +36,7 @@ pub(crate) fn all(report: &DataReport, facts: &DataFacts) -> Vec<Problem> {
             needs_data_restore: facts.needs_data_restore,
         }),
         (!facts.foreign.is_empty()).then(|| Problem::OtherCluster(facts.foreign.clone())),
+        (remote.count > 0).then_some(Problem::OnlyAtSource(remote)),
     ];
     problems.into_iter().flatten().collect()
 }

@@ -49,6 +49,8 @@ impl Problem {
             Self::OnHold { .. } => data(Reason::OnHold, Checking),
             Self::OtherCluster(_) => data(Reason::OtherCluster, Checking),
             Self::KeyLocked { .. } => Severity::Data(None, Unreadable),
+            Self::OnlyAtSource(_) => data(Reason::OnlyAtSource, Checking),
+            Self::LostAtSource(_) => data(Reason::LostAtSource, Unreadable),
 
             Self::UploadsFail(problem) => Condition(match *problem {
                 UploadProblem::MetadataFull => StatusFinding::MetadataFull,
@@ -81,6 +83,7 @@ impl Problem {
             Self::SitesDiverge { .. } | Self::RulesPaused { .. } => Warning(Code::RulesPaused),
             Self::OffsiteBehind { .. } => Warning(Code::OffsiteBehind),
             Self::BucketsMerged(_) => Warning(Code::BucketsMerged),
+            Self::Move(problem) => Warning(problem.fault.code()),
             Self::HistoryNearMaxBytes { .. }
             | Self::HistoryFillsDisks { .. }
             | Self::HistoryNearMaxChanges { .. }
@@ -127,7 +130,11 @@ impl Problem {
             | Self::StartNote { .. }
             | Self::ReportedNote(_) => Note,
 
-            Self::DataAtRisk(summary) => doctor("data", summary.code != HealthCode::Unprotected),
+            Self::DataAtRisk(summary) => {
+                let is_intended =
+                    [HealthCode::Unprotected, HealthCode::Moving].contains(&summary.code);
+                doctor("data", !is_intended)
+            }
             Self::SettingsNotChecked(_) | Self::BucketsNotChecked(_) => doctor("not-checked", true),
             Self::CertificateExpires { .. } => doctor("certificate-expires", true),
             Self::OidcPlainHttp { .. } => doctor("oidc-plain-http", true),
@@ -201,6 +208,7 @@ impl Problem {
                 scheme.to_string()
             }
             Self::BucketsMerged(merge) => merge.first_source.clone(),
+            Self::Move(problem) => problem.buckets.first().cloned().unwrap_or_default(),
             Self::LinkBroken(servers) => servers.join(","),
             Self::ReportedWarning(warning) => warning.subject.clone(),
             _ => String::new(),

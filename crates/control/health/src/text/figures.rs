@@ -1,5 +1,7 @@
 //! The counts of the health summary, and its sentences about hardware, repairs and backups.
 
+use std::collections::BTreeMap;
+
 use admin_api::repair::{DataReport, Reason};
 use admin_api::status::data_health::HealthCode;
 use admin_api::status::health::HealthCounts;
@@ -106,6 +108,21 @@ pub(super) fn hardware(status: &ClusterStatus, counts: HealthCounts) -> String {
         text += &format!(" (down: {})", some_of(&down, "and"));
     }
     text
+}
+
+/// Explains the space that other programs take on the drives, such as the source of a move.
+pub(super) fn other_files(status: &ClusterStatus) -> Option<String> {
+    // Disks in one file system report the same files, which must count once.
+    let nodes = status.nodes.iter();
+    let shared = nodes.filter_map(|node| Some((node.pool?, node.other_bytes(&status.nodes)?)));
+    let shared = BTreeMap::from_iter(shared);
+    (!shared.is_empty()).then(|| {
+        format!(
+            "other files take {} on {}",
+            human(shared.values().sum()),
+            counted(shared.len(), "shared drive")
+        )
+    })
 }
 
 pub(super) fn metadata(status: &ClusterStatus) -> String {

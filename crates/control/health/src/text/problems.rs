@@ -2,17 +2,18 @@
 
 use std::fmt;
 
+use bootstrap::sizes::human;
 use domain::member::{Address, DiskId, DiskNames};
 use domain::plural::{counted, counted_as};
 use domain::timestamp::rfc3339;
 
 use super::deployment::Deployment;
-use super::latency;
 use super::phrases::{
     awaited_disks, built_in_key, coordinator, disk_fault, move_blocker, process, reader_fault,
     rewrite_gain, server_conflict,
 };
 use super::remedies::step;
+use super::{latency, moves};
 use crate::problem::{
     Absence, BackupFault, DiskContent, Merge, Misfit, OffsiteFault, Problem, Resource,
 };
@@ -107,6 +108,15 @@ pub(crate) fn sentence(problem: &Problem, deployment: &Deployment) -> String {
         Problem::KeyLocked { key, error } => {
             format!("this gateway cannot decrypt the key {key}: {error}")
         }
+        Problem::OnlyAtSource(remote) => format!(
+            "{} only at the source of a move ({})",
+            counted_as(remote.count, "object is", "objects are"),
+            human(remote.bytes)
+        ),
+        Problem::LostAtSource(objects) => format!(
+            "the source of a move lacks {} that kvfs has not fetched",
+            counted(objects, "object")
+        ),
 
         // The availability of the store.
         Problem::UploadsFail(problem) => problem.to_string(),
@@ -236,6 +246,9 @@ pub(crate) fn sentence(problem: &Problem, deployment: &Deployment) -> String {
             "no mirror copies {}{without} of the {all} buckets",
             if *is_exact { "" } else { "up to " }
         ),
+
+        // Moves from other stores.
+        Problem::Move(problem) => moves::problems::sentence(problem),
 
         // Histories and the readers of feeds.
         Problem::HistoryNearMaxBytes { bucket, kept_bytes, max_bytes } => format!(

@@ -6,6 +6,7 @@ use domain::Scheme;
 use domain::hold::HoldCause;
 
 use super::deployment::Deployment;
+use super::moves;
 use crate::problem::{Conflict, Misfit, Problem, Resource};
 use crate::remedy::Remedy;
 
@@ -84,6 +85,9 @@ pub(crate) fn step(problem: &Problem, deployment: &Deployment) -> Option<Step> {
             "the loss of this site could lose recent changes, so read the output of `kvfs backup \
              run` at the other site",
         ),
+
+        // Moves from other stores.
+        Problem::Move(problem) => moves::problems::step(problem),
 
         // Histories.
         Problem::HistoryNearMaxBytes { .. } => {

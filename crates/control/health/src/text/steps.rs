@@ -77,6 +77,8 @@ pub(super) fn advice(advice: Advice, report: &DataReport) -> String {
         }
         Advice::WaitForChecks => "wait for the checks to finish before you stop any server",
         Advice::WaitForMoves => "wait while kvfs spreads the data over the disks",
+        Advice::WaitForFetch => "keep the source running while kvfs fetches the objects",
+        Advice::FinishMove => "finish the move, as described below",
         Advice::EvenOutServers => {
             "to survive the loss of any server, add disks to the servers that have the fewest"
         }

@@ -16,7 +16,7 @@ const PUTS_FAIL: &str = ". Puts fail: ";
 /// Returns the health that follows from the state of the data alone.
 pub fn of_data(report: &DataReport) -> DataHealth {
     DataHealth {
-        code: code_of(report.state),
+        code: code_of(report),
         headline: state_of_data(report),
         copies: None,
         next: resume_repairs(report).map(|next| steps::step(&next, report)),
@@ -60,6 +60,9 @@ fn state_of_data(report: &DataReport) -> String {
     };
     match report.state {
         DataState::Safe => format!("all objects are complete{disks}"),
+        DataState::Checking if report.are_disks_safe() => {
+            format!("some objects are only at the source of a move{disks}")
+        }
         DataState::Checking => "the disks are being compared with the metadata".into(),
         DataState::Reduced => format!("everything can be read{disks}"),
         DataState::Unreadable => "some objects cannot be read".into(),

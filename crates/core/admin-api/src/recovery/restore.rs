@@ -292,7 +292,8 @@ pub fn ensure_chosen(
 pub struct Resume {
     /// What the other sites do. A store that was rolled back and has another site needs it.
     pub choice: Option<RollbackChoice>,
-    /// Releases the hold even if objects lack chunks, or if disks could not be compared.
+    /// Releases the hold even if objects lack chunks, if disks could not be compared, or if the
+    /// source of a move does not confirm its objects.
     pub force: bool,
 }
 

@@ -29,6 +29,9 @@ pub struct HealthSummary {
     pub next: Option<Step>,
     /// How many servers and disks are up, and which are not.
     pub hardware: String,
+    /// The space that files of other programs take on the same drives, if that is considerable.
+    #[serde(default)]
+    pub other_files: Option<String>,
     /// The remaining repair work, if there is any.
     pub repair: Option<String>,
     /// The state of the metadata backups that the store keeps for itself. `None` without a leader.

@@ -357,6 +357,7 @@ fn delay(status: &ClusterStatus) -> Option<String> {
             "kvfs waits for further changes of the disks, and begins to move the files in {}",
             span(seconds)
         )),
+        (None, None) if status.data.are_disks_safe() => None,
         (None, None) => status.data.reasons.first().cloned(),
     }
 }

@@ -101,6 +101,12 @@ fn disk_rows(out: &mut dyn Write, disks: &[&NodeInfo], has_labels: bool) -> io::
     if has_labels {
         columns.extend([Left("DOMAIN"), Left("CLASS"), Right("WEIGHT")]);
     }
+    let own_columns = columns.len();
+    let other_bytes = |disk: &NodeInfo| disk.other_bytes(disks.iter().copied());
+    let is_shared = disks.iter().any(|disk| other_bytes(disk).is_some());
+    if is_shared {
+        columns.push(Right("OTHER FILES"));
+    }
     let mut table = Table::new(&columns);
     let label = |text: &str| if text.is_empty() { "-" } else { text }.to_string();
     let size = |bytes: Option<u64>| bytes.map_or("?".into(), human);
@@ -110,7 +116,7 @@ fn disk_rows(out: &mut dyn Write, disks: &[&NodeInfo], has_labels: bool) -> io::
         } else {
             format!("{:?}", disk.health)
         };
-        let cells: [String; 9] = [
+        let mut cells: Vec<String> = vec![
             disk_name(disk).into(),
             if disk.state == NodeState::In {
                 "used"
@@ -129,7 +135,11 @@ fn disk_rows(out: &mut dyn Write, disks: &[&NodeInfo], has_labels: bool) -> io::
             label(&disk.class),
             disk.weight.to_string(),
         ];
-        table.row_of(&cells[..columns.len()]);
+        cells.truncate(own_columns);
+        if is_shared {
+            cells.push(other_bytes(disk).map_or("-".into(), human));
+        }
+        table.row_of(&cells[..]);
         if let Some(problem) = &disk.problem {
             table.note(problem);
         }
@@ -152,6 +162,25 @@ pub(super) fn disk_name(node: &NodeInfo) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn shows_other_files_only_on_a_shared_drive() {
+        let text = |free_bytes: u64| {
+            let disk: NodeInfo = serde_json::from_value(serde_json::json!({
+                "id": 1, "name": "a", "addr": "a", "state": NodeState::In, "health": "Up",
+                "class": "", "domain": "", "weight": 1, "lost": false, "pool": 1, "room_bytes": 0,
+                "copy_bytes": 100, "total_bytes": 1000, "free_bytes": free_bytes,
+            }))
+            .unwrap();
+            let mut out = Vec::new();
+            disk_table(&mut out, &[&disk]).unwrap();
+            String::from_utf8(out).unwrap()
+        };
+        assert!(!text(850).contains("OTHER FILES"));
+        let shared = text(200);
+        assert!(shared.contains("OTHER FILES"), "{shared}");
+        assert!(shared.trim_end().ends_with("700 B"), "{shared}");
+    }
 
     #[test]
     fn shows_the_version_of_each_server() {

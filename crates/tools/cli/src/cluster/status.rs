@@ -20,7 +20,7 @@ use domain::plural::counted;
 
 use super::health::{self, lines};
 use super::servers;
-use crate::errors::{NotSafe, Unprotected};
+use crate::errors::{NotSafe, StillMoving, Unprotected};
 use crate::output::Column::{Left, Right};
 use crate::output::terminal::OneLine;
 use crate::output::{Table, human, span};
@@ -50,11 +50,12 @@ The word after \"data\" is one of these:
   reduced     everything can be read, but copies are missing
   unprotected the store has one disk, so each chunk has one copy
   unreadable  some objects cannot be read right now
+  moving      nothing is missing, but some objects are only in the store from which they move in
   checking    nothing is known to be missing, but not everything was compared yet
   unavailable the server reaches no leader, and shows what it knows; the exit code is 5
 
 With --check, the exit code is 0 if safe, 10 if reduced or unprotected, 11 if unreadable, and 12 \
-while checking.
+while checking or moving.
 Lines with \"warning\" need attention, even if the data is safe.
 To verify all files on all disks now, run `kvfs repair check`.")]
 pub struct Status {
@@ -62,7 +63,8 @@ pub struct Status {
     #[arg(long)]
     check: bool,
     /// Let --check exit with 0 in this state too.
-    #[arg(long, requires = "check", value_name = "STATE", value_parser = ["unprotected"])]
+    #[arg(long, requires = "check", value_name = "STATE")]
+    #[arg(value_parser = ["unprotected", "moving"])]
     accept: Option<String>,
     /// Also show each server and disk, the background work, and the mirrors and targets.
     #[arg(long, short)]
@@ -120,6 +122,9 @@ impl Status {
 /// store with one disk. Such a store lacks copies by design, or has no data yet.
 pub(super) fn require_safe(state: DataState, code: HealthCode) -> Result<()> {
     match state {
+        DataState::Checking | DataState::Reduced if code == HealthCode::Moving => {
+            Err(StillMoving.into())
+        }
         DataState::Safe | DataState::Reduced if code == HealthCode::Unprotected => {
             Err(Unprotected.into())
         }
@@ -197,10 +202,11 @@ fn warnings(
     Ok(())
 }
 
-/// Writes the lines about repairs, space, metadata, backups and other sites, which appear without
-/// `--verbose` too. They are few, so that a healthy store's status has only eight lines.
+/// Writes the lines about repairs, moves, space, metadata, backups and other sites, which appear
+/// without `--verbose` too. They are few, so that a healthy store's status has only eight lines.
 fn figures(out: &mut dyn Write, status: &ClusterStatus, summary: &HealthSummary) -> io::Result<()> {
     lines(out, "repair", &summary.repair)?;
+    lines(out, "moving", &summary.moves)?;
     // The store cannot say whether its data is safe until these passes end, so show their progress.
     if summary.code == HealthCode::Checking {
         passes(out, &status.data.passes)?;
@@ -208,12 +214,16 @@ fn figures(out: &mut dyn Write, status: &ClusterStatus, summary: &HealthSummary)
     write!(out, "store     {}", OneLine(&summary.hardware))?;
     match &status.space {
         // While disks are down, new objects may not get the usual redundancy, so it is not named.
-        Some(space) if summary.counts.disks_up < status.nodes.len() as u64 => writeln!(
+        Some(space) if summary.counts.disks_up < status.nodes.len() as u64 => write!(
             out,
             "; {} usable until all are back",
             human(space.usable_bytes)
         )?,
-        Some(space) => writeln!(out, "; {}", crate::output::usable(space))?,
+        Some(space) => write!(out, "; {}", crate::output::usable(space))?,
+        None => {}
+    }
+    match &summary.other_files {
+        Some(other_files) => writeln!(out, "; {}", OneLine(other_files))?,
         None => writeln!(out)?,
     }
     lines(out, "metadata", &summary.metadata)?;
@@ -480,6 +490,15 @@ mod tests {
         let mut out = Vec::new();
         data(&mut out, &report).unwrap();
         String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn the_check_fails_during_a_move_with_any_number_of_disks() {
+        for state in [DataState::Checking, DataState::Reduced] {
+            let error = require_safe(state, HealthCode::Moving).unwrap_err();
+            assert_eq!(crate::errors::exit_code(&error), 12);
+            assert!(error.to_string().contains("only at the source"), "{error}");
+        }
     }
 
     #[test]

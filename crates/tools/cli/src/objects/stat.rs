@@ -105,8 +105,9 @@ async fn one(session: &mut Session<'_>, target: &RemotePath) -> Result<()> {
         tags,
     };
     // Whoever sees the author may also read the object's record. Others would only be refused.
-    if stat.author.is_some() && stat.chunks.is_none_or(|chunks| chunks == 0) {
+    if stat.author.is_some() {
         stat.source = source_of(session, target).await;
+        stat.chunks = stat.chunks.filter(|_| stat.source.is_none());
     }
 
     session.show(&stat, |out, stat| {

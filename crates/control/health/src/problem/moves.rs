@@ -1,0 +1,89 @@
+//! The problems of a *move*, in which a bucket takes over the objects of another store, its
+//! *source*. The store *fetches* their bytes, and may then *free* them: delete them at the source.
+
+use admin_api::status::warning::WarningCode;
+use domain::moving::SourceError;
+use domain::moving::freeing::Halt;
+use domain::version::VersionId;
+
+/// A fault that the moves of some buckets from one source have in common.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MoveProblem {
+    /// The name of the target that has the source's address and access key.
+    pub target: String,
+    /// The URL of that target. `None` if a recovery has lost it.
+    pub url: Option<String>,
+    /// The buckets, of which there is at least one.
+    pub buckets: Vec<String>,
+    /// What is wrong.
+    pub fault: MoveFault,
+}
+
+/// What is wrong with a move.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
+#[rustfmt::skip]
+pub enum MoveFault {
+    /// A recovery has lost the target.
+    NoTarget,
+    /// Requests to the source fail.
+    Source(SourceError),
+    /// No remaining object fits on the disks, whether the store is freeing the source or not.
+    NoSpace { is_freeing: bool },
+    /// The store cannot write the fetched bytes because of this error.
+    Store(String),
+    /// The source lacks this many objects that were not fetched. While deletes are on hold, the
+    /// disks may still have their bytes. Until freeing is allowed, an import can mend the loss.
+    LacksData { objects: u64, example: Option<LostObject>, is_held: bool, may_import: bool },
+    /// A lifecycle rule of the source expires objects.
+    Expires,
+    /// The permission to free the source is from before a restore or a recovery.
+    Restored,
+    /// The store has withdrawn that permission.
+    Halted(Halt),
+    /// Freeing waits for backups of the metadata, which fail or are switched off.
+    NoBackups { are_switched_off: bool },
+    /// The source has this many versions that no import has recorded, the first with these keys.
+    /// Until freeing is allowed, an import also copies again what was deleted here.
+    UnknownVersions { versions: u64, keys: Vec<String>, brings_back: bool },
+    /// The source has these further buckets with objects.
+    OtherBuckets(Vec<String>),
+}
+
+/// Content that is neither in this store nor at its source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LostObject {
+    /// The bucket in the source.
+    pub bucket: String,
+    /// The key in the source.
+    pub key: String,
+    /// What still refers to the content in this store.
+    pub holders: LostHolders,
+}
+
+/// What refers to a [`LostObject`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LostHolders {
+    /// This version of the same bucket and key.
+    Version(VersionId),
+    /// Copies, forks or histories, the first of which have these names.
+    Others(Vec<String>),
+    /// The leader is still searching.
+    Unknown,
+}
+
+impl MoveFault {
+    pub(crate) fn code(&self) -> WarningCode {
+        match self {
+            Self::NoTarget | Self::Source(_) | Self::NoSpace { .. } | Self::Store(_) => {
+                WarningCode::MoveWaits
+            }
+            Self::LacksData { .. } => WarningCode::SourceLacksData,
+            Self::Expires => WarningCode::SourceExpires,
+            Self::Restored | Self::Halted(_) | Self::NoBackups { .. } => {
+                WarningCode::FreeingStopped
+            }
+            Self::UnknownVersions { .. } | Self::OtherBuckets(_) => WarningCode::MoveIncomplete,
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! The sentence and the step for each problem of a move from another store, its *source*.
+//!
+//! An import needs the source's access key from the operator. So a step names such a command only
+//! in its text, and never as one that can be run as it is.
+
+use admin_api::status::warning::Step;
+use domain::moving::SourceError;
+use domain::moving::freeing::Halt;
+use domain::plural::counted;
+use membership::disk_names::quote;
+
+use super::{import_command, name_of_source};
+use crate::problem::moves::{LostHolders, LostObject, MoveFault, MoveProblem};
+use crate::remedy::Remedy;
+use crate::text::figures::some_of;
+
+pub(crate) fn sentence(problem: &MoveProblem) -> String {
+    let target = &problem.target;
+    let source = name_of_source(target, problem.url.as_deref());
+    let buckets = some_of(&problem.buckets, "and");
+    let waits =
+        |why: &str| format!("the move of {buckets} from {source} is waiting, because {why}");
+    let stopped = |why: &str| {
+        format!("kvfs has stopped deleting the objects of {buckets} at {source}, because {why}")
+    };
+    match &problem.fault {
+        MoveFault::NoTarget => waits("a recovery has lost that target"),
+        MoveFault::Source(error) => waits(&error.to_string()),
+        MoveFault::NoSpace { .. } => waits("no further object fits on the disks"),
+        MoveFault::Store(error) => waits(&format!("this store cannot write its objects ({error})")),
+        MoveFault::LacksData {
+            objects, example, ..
+        } => {
+            let example = example.as_ref();
+            let example = example.map(|lost| format!(", such as {}/{}", lost.bucket, lost.key));
+            format!(
+                "the source {source} lacks {} of {buckets} that kvfs has not fetched{}",
+                counted(objects, "object"),
+                example.unwrap_or_default()
+            )
+        }
+        MoveFault::Expires => format!(
+            "a lifecycle rule at {source} can delete objects of {buckets} before kvfs has fetched \
+             them"
+        ),
+        MoveFault::Restored => stopped("the metadata was restored or recovered"),
+        MoveFault::Halted(Halt::SourceChanged { key }) => {
+            stopped(&format!("the key {key} was written there"))
+        }
+        MoveFault::Halted(Halt::SourceRules) => {
+            stopped("the source replicates deletes, sends events, expires objects or hides rules")
+        }
+        MoveFault::Halted(Halt::AddressChanged) => stopped("the target has got another address"),
+        MoveFault::NoBackups { .. } => stopped("the disks get no backups of the metadata"),
+        MoveFault::UnknownVersions { versions, keys, .. } => format!(
+            "switching {source} off would lose {} of {buckets} that no import has copied, such \
+             as {}",
+            counted(versions, "version"),
+            keys.first().map_or("late writes", String::as_str)
+        ),
+        MoveFault::OtherBuckets(others) => format!(
+            "switching {source} off would lose the buckets that do not move ({})",
+            some_of(others, "and")
+        ),
+    }
+}
+
+pub(crate) fn step(problem: &MoveProblem) -> Step {
+    let url = problem.url.as_deref();
+    let target = quote(&problem.target);
+    let set_target = |url: &str| format!("kvfs target add {target} {url} --key-file FILE");
+    let new_address = set_target("s3+http://HOST:PORT");
+    let free = import_command(url, "--free-source", &problem.buckets);
+    let import = import_command(url, "--keep-times", &problem.buckets);
+    let give_up = format!("end the move with `kvfs target remove {target}`");
+    Step::by_hand(match &problem.fault {
+        MoveFault::NoTarget => format!("add it again with `{new_address}`"),
+        MoveFault::Source(SourceError::Unreachable(_)) => {
+            format!("start the source. If its address has changed, run `{new_address}`")
+        }
+        MoveFault::Source(SourceError::Refused(_)) => format!(
+            "check that the source still has the bucket, and that the access key may read it. To \
+             use another key, run `{}`",
+            set_target(&url.map_or("URL".into(), quote))
+        ),
+        MoveFault::Source(SourceError::OwnAddress) => format!(
+            "name an address of the source that applications do not use, with `{new_address}`"
+        ),
+        MoveFault::Source(SourceError::Corrupt | SourceError::Lost(_)) => {
+            "check the drives of the source, and the network. kvfs tries again by itself".into()
+        }
+        MoveFault::NoSpace { is_freeing: false } => format!(
+            "add disks, or, once all applications use this store, let kvfs delete at the source \
+             what is safely here, with `{free}`"
+        ),
+        MoveFault::NoSpace { is_freeing: true } => {
+            "wait while the source releases the space of deleted objects, which takes some \
+             minutes. If this warning stays for an hour, add disks, or delete objects"
+                .into()
+        }
+        MoveFault::Store(_) => {
+            "bring back all disks and servers, and enable each KMS key that these buckets use. \
+             kvfs tries again by itself"
+                .into()
+        }
+        MoveFault::LacksData {
+            example,
+            is_held,
+            may_import,
+            ..
+        } => {
+            let way_back = way_back(problem, *is_held, *may_import);
+            return give_up_lost(&way_back, example.as_ref());
+        }
+        MoveFault::Expires => "disable that rule at the source".into(),
+        MoveFault::Restored => format!(
+            "never allow that in a drill, because the real store needs those objects. Otherwise \
+             run `{free}`"
+        ),
+        MoveFault::Halted(Halt::SourceChanged { .. }) => format!(
+            "stop whatever writes to the source, copy its writes with `{import}`, and then run \
+             `{free}`"
+        ),
+        MoveFault::Halted(Halt::SourceRules) => {
+            format!("remove those rules, or let the access key read them, and then run `{free}`")
+        }
+        MoveFault::Halted(Halt::AddressChanged) => {
+            format!("if that address leads to the same store, and not to a replica, run `{free}`")
+        }
+        MoveFault::NoBackups {
+            are_switched_off: true,
+        } => "remove the setting KVFS_NODE_BACKUPS, and restart the servers one at a time".into(),
+        MoveFault::NoBackups { .. } => {
+            "deal with the warning about those backups. kvfs then continues by itself".into()
+        }
+        MoveFault::UnknownVersions { brings_back, .. } => {
+            let side_effect = if *brings_back {
+                ", which also brings back what applications have deleted here"
+            } else {
+                ""
+            };
+            format!(
+                "stop whatever writes to the source, and run `{import}`{side_effect}. Copy objects \
+                 with SSE-C with a client that has their keys. When you need none of the rest, \
+                 {give_up}"
+            )
+        }
+        MoveFault::OtherBuckets(others) => format!(
+            "move them with `{}`. If you do not need them, {give_up}",
+            import_command(url, "--keep-times --lazy", others)
+        ),
+    })
+}
+
+/// Returns the ways to get lost objects back, which the operator must try before giving them up.
+fn way_back(problem: &MoveProblem, is_held: bool, may_import: bool) -> String {
+    if is_held {
+        "if the store has fetched them after this metadata was saved, the disks still have their \
+         bytes, so restore later metadata"
+            .into()
+    } else if may_import {
+        let options = "--keep-times --lazy --delete --overwrite";
+        let import = import_command(problem.url.as_deref(), options, &problem.buckets);
+        format!("only if no application has switched to this store yet, run `{import}`")
+    } else {
+        "if the source has a backup, put the objects back there".into()
+    }
+}
+
+/// Returns the step that gives up lost content, after the `way_back` has failed.
+fn give_up_lost(way_back: &str, example: Option<&LostObject>) -> Step {
+    let otherwise = format!("{way_back}. Otherwise");
+    match example.map(|lost| (lost, &lost.holders)) {
+        // A terminal shows a control character as an escape, which would name another key.
+        Some((lost, LostHolders::Version(id))) if lost.key.contains(char::is_control) => {
+            Step::by_hand(format!(
+                "{otherwise} delete its version {id} as the administrator, with `kvfs rm`"
+            ))
+        }
+        Some((lost, LostHolders::Version(id))) => {
+            let object = quote(&format!("{}/{}", lost.bucket, lost.key));
+            Remedy::DeleteVersion { object, id: *id }.after(format!(
+                "{otherwise} give them up one by one. For this one, run as the administrator"
+            ))
+        }
+        Some((_, LostHolders::Others(names))) => Step::by_hand(format!(
+            "{otherwise} delete what shares its content, as the administrator, with `kvfs rm \
+             BUCKET/KEY --version ID`: {}. A history keeps its entry until that expires",
+            names.join(", ")
+        )),
+        Some((_, LostHolders::Unknown)) | None => Step::by_hand(format!(
+            "{otherwise} wait until this warning names the versions to delete"
+        )),
+    }
+}

@@ -26,6 +26,10 @@ pub const WANT_AUTHOR: &str = "x-amz-kvfs-want-author";
 /// outdated, because it deletes nothing on account of that listing. Its value is ignored.
 pub const ACCEPT_OUTDATED: &str = "x-kvfs-accept-outdated";
 
+/// The request header with which a command only tests the secret of an access key, by calling
+/// `GetCallerIdentity`. That request does not count as a use of the key. The value is ignored.
+pub const TESTS_SECRET: &str = "x-kvfs-tests-secret";
+
 /// Fast lookups for the headers that are checked in every request. They ignore the case of the
 /// name.
 pub trait Named {

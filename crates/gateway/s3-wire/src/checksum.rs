@@ -188,6 +188,40 @@ impl fmt::Display for Checksum {
     }
 }
 
+/// A checksum that is stored with an object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredChecksum {
+    /// Its algorithm.
+    pub algorithm: Algorithm,
+    /// Its value, as clients see it.
+    pub value: String,
+    /// `true` if it was computed from the checksums of the parts, and not from all bytes.
+    pub is_composite: bool,
+}
+
+impl StoredChecksum {
+    /// Returns whether the value has the form of its algorithm. Only that of a composite checksum
+    /// may end with the number of parts.
+    pub fn is_valid(&self) -> bool {
+        let bare = match self.value.split_once('-') {
+            Some((bare, count)) if self.is_composite && count.parse::<u16>().is_ok() => bare,
+            _ => self.value.as_str(),
+        };
+        Checksum::parse(self.algorithm, bare).is_some()
+    }
+}
+
+impl From<&Checksum> for StoredChecksum {
+    /// Converts the checksum of all bytes of an object or a part.
+    fn from(checksum: &Checksum) -> Self {
+        Self {
+            algorithm: checksum.algorithm(),
+            value: checksum.to_string(),
+            is_composite: false,
+        }
+    }
+}
+
 /// Computes a checksum.
 pub enum Hasher {
     /// Any CRC.

@@ -142,6 +142,9 @@ codes! {
     BucketNotPaired FORBIDDEN "The bucket is not paired with the source. To pair them, run `kvfs \
         user add NAME --replicate BUCKET` at the target.",
 
+    // Moves from other stores.
+    KvfsOwnSource LOOP_DETECTED "The address of the source leads to the store that moves from it.",
+
     // The change feed.
     ChangesGone GONE "The feed no longer has these changes.",
     NoSuchFeed NOT_FOUND "The bucket has no change feed, history or cursor of this name.",

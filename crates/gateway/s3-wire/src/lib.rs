@@ -14,6 +14,7 @@ pub mod form;
 #[cfg(test)]
 mod fuzz;
 pub mod hashing;
+pub mod moving;
 pub mod operation;
 pub mod pattern;
 pub mod plans;

@@ -39,6 +39,11 @@ macro_rules! operations {
 
 operations! {
     AbortMultipartUpload,
+    /// Records that versions in the source of a move have copies here. Only kvfs has this
+    /// operation.
+    AdoptOriginals,
+    /// Begins the move of a bucket from another store. Only kvfs has this operation.
+    BeginMove,
     /// Checks replication rules without storing them. Only kvfs has this operation.
     CheckBucketReplication,
     CompleteMultipartUpload,
@@ -88,6 +93,9 @@ operations! {
     GetPublicAccessBlock,
     /// Describes a bucket to another store that replicates into it. Only kvfs has this operation.
     GetReplicaTarget,
+    /// Says what this store has of some versions in the source of a move. Only kvfs has this
+    /// operation.
+    GetVerdicts,
     HeadBucket,
     HeadObject,
     ListBuckets,
@@ -131,6 +139,9 @@ operations! {
     PutObjectSource,
     PutObjectTagging,
     PutPublicAccessBlock,
+    /// Creates a version whose bytes are still in the source of a move. Only kvfs has this
+    /// operation.
+    PutRemoteObject,
     /// Stores the versions that another store replicates to this one. Only kvfs has this operation.
     PutReplicas,
     /// Compares a bucket with a replication target again. This operation is MinIO's.
@@ -236,6 +247,9 @@ const ROUTES: &[Route] = &[
     (Method::GET, On::Bucket, "kvfs-replicas", Operation::GetReplicaTarget, TARGET),
     (Method::POST, On::Bucket, "kvfs-replicas", Operation::PutReplicas, REPLICAS),
     (Method::POST, On::Bucket, "kvfs-pairing", Operation::PairBucket, PAIRING),
+    (Method::PUT, On::Bucket, "kvfs-move", Operation::BeginMove, &[]),
+    (Method::POST, On::Bucket, "kvfs-verdicts", Operation::GetVerdicts, &[]),
+    (Method::POST, On::Bucket, "kvfs-adopt", Operation::AdoptOriginals, &[]),
     (Method::GET, On::Bucket, "events", Operation::ListenBucketNotification, &[]),
     (Method::GET, On::Bucket, "notification", Operation::GetBucketNotificationConfiguration, &[]),
     (Method::PUT, On::Bucket, "notification", Operation::PutBucketNotificationConfiguration, &[]),
@@ -290,6 +304,7 @@ const ROUTES: &[Route] = &[
     (Method::PUT, On::Object, "acl", Operation::PutObjectAcl, VERSION),
     (Method::GET, On::Object, "attributes", Operation::GetObjectAttributes, VERSION),
     (Method::PUT, On::Object, "kvfs-source", Operation::PutObjectSource, VERSION),
+    (Method::PUT, On::Object, "kvfs-remote", Operation::PutRemoteObject, &[]),
     (Method::GET, On::Object, "legal-hold", Operation::GetObjectLegalHold, VERSION),
     (Method::PUT, On::Object, "legal-hold", Operation::PutObjectLegalHold, VERSION),
     (Method::GET, On::Object, "retention", Operation::GetObjectRetention, VERSION),

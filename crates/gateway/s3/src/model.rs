@@ -20,7 +20,8 @@ use iam::access::lock::{BucketLock, ObjectLock, Retention};
 use iam::access::policy::Policy;
 use iam::access::{BucketRules, Ownership, PublicAccess, Scope};
 use s3_wire::attributes::{STORAGE_CLASS, SourceMark};
-use s3_wire::checksum::{Algorithm, Checksum};
+use s3_wire::checksum::Algorithm;
+pub use s3_wire::checksum::StoredChecksum;
 use s3_wire::encryption;
 use s3_wire::error::Result;
 use s3_wire::settings::website::Website;
@@ -275,17 +276,6 @@ impl Attributes {
     }
 }
 
-/// A checksum that is stored with an object.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoredChecksum {
-    /// Its algorithm.
-    pub algorithm: Algorithm,
-    /// Its value, as clients see it.
-    pub value: String,
-    /// `true` if it was computed from the checksums of the parts, and not from all bytes.
-    pub is_composite: bool,
-}
-
 /// A part of a complete object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectPart {
@@ -341,17 +331,6 @@ impl Summary {
                 ..self
             },
             _ => self,
-        }
-    }
-}
-
-impl From<&Checksum> for StoredChecksum {
-    /// Converts the checksum of all bytes of an object or a part.
-    fn from(checksum: &Checksum) -> Self {
-        Self {
-            algorithm: checksum.algorithm(),
-            value: checksum.to_string(),
-            is_composite: false,
         }
     }
 }

@@ -57,7 +57,7 @@ use budget::DocumentBudget;
 use context::RequestContext;
 use iam::oidc::Providers;
 use operations::{
-    bucket_policy, buckets, changes, copy, deletes, forms, identities, list, notifications,
+    bucket_policy, buckets, changes, copy, deletes, forms, identities, list, moving, notifications,
     objects, properties, replication, replication_for_mc, revert, uploads, website,
 };
 pub use origin::ReplicationReader;
@@ -280,6 +280,8 @@ async fn respond_to(
     is_allowed_site: bool,
 ) -> Result<Response> {
     let store = &listener.service.store;
+    moving::refuse_own_request(store, &parts.headers)?;
+
     for _ in 0..ATTEMPTS {
         let credentials = RequestCredentials {
             store: store.clone(),
@@ -459,6 +461,11 @@ async fn dispatch(
         PairBucket => Box::pin(operations::replicas::pairing::pair(call)).await,
         PutObjectSource => properties::source(call).await,
         GetObjectLegalHold | PutObjectLegalHold => properties::legal_hold(call).await,
+
+        BeginMove => Box::pin(moving::begin(call)).await,
+        PutRemoteObject => Box::pin(moving::put(call)).await,
+        GetVerdicts => Box::pin(moving::verdicts(call)).await,
+        AdoptOriginals => Box::pin(moving::adopt(call)).await,
     }
 }
 

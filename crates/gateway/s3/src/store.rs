@@ -19,6 +19,7 @@ mod destinations;
 mod expiry;
 mod feeds;
 mod identities;
+mod moving;
 mod notify;
 mod objects;
 mod replicas;
@@ -43,6 +44,7 @@ use domain::change::guarded::BucketChange;
 use domain::change::{Outcome, Precondition, Refusal};
 use domain::encryption::{Encryption, Envelope};
 use domain::feed::Problem;
+use domain::moving::MoveRefusal;
 use platform::sync::watch;
 use platform::{Clock, Entropy};
 
@@ -188,6 +190,7 @@ fn refused(error: ObjectError) -> S3Error {
             };
             return S3Error::new(code, why.clone());
         }
+        ObjectError::Refused(Refusal::Move(refusal)) => return refused_move(refusal),
         ObjectError::TooLarge { limit } => {
             let error = S3Error::new(Code::EntityTooLarge, error.to_string());
             return error.detail("MaxSizeAllowed", limit);
@@ -225,6 +228,26 @@ fn refused(error: ObjectError) -> S3Error {
         | Code::AccessDenied => code.into(),
         _ => S3Error::new(code, with_advice(&error, error.prerequisite())),
     }
+}
+
+/// Converts the refusal of a change that concerns a move from another store, and adds its remedy.
+fn refused_move(refusal: &MoveRefusal) -> S3Error {
+    let (code, advice) = match refusal {
+        MoveRefusal::NoSource(_) | MoveRefusal::NoMove => (
+            Code::InvalidBucketState,
+            "; `kvfs import --lazy` stores the source and begins the move",
+        ),
+        MoveRefusal::OtherSource(_) => (
+            Code::InvalidBucketState,
+            "; import from the address that `kvfs target list` shows for it",
+        ),
+        MoveRefusal::MovedIn => (Code::AccessDenied, "; import without --delete"),
+        MoveRefusal::OldRelease(_) | MoveRefusal::SourceRules => (Code::InvalidBucketState, ""),
+        MoveRefusal::Invalid(_) => (Code::InvalidArgument, ""),
+        MoveRefusal::NotRemote => (Code::OperationAborted, ""),
+        MoveRefusal::NotFetched => (Code::ServiceUnavailable, ""),
+    };
+    S3Error::new(code, format!("{refusal}{advice}"))
 }
 
 /// Converts the refusal of a conditional change. `If-Match` on a missing object gives `NoSuchKey`

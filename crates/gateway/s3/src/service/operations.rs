@@ -10,6 +10,7 @@ pub(super) mod identities;
 pub(super) mod latest;
 pub(super) mod list;
 pub(super) mod list_metadata;
+pub(super) mod moving;
 pub(super) mod notifications;
 pub(super) mod objects;
 pub(super) mod properties;

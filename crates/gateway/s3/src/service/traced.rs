@@ -110,7 +110,10 @@ pub(super) fn record(
         .saturating_sub(begun)
         .as_secs_f64()
         * 1e3;
-    if !request.access_key.is_empty() {
+    // The header has no effect on any other action, so it cannot hide the real use of a key.
+    let is_test = audit.action.get() == Some(&"sts.GetCallerIdentity")
+        && parts.headers.contains_key(api::headers::TESTS_SECRET);
+    if !request.access_key.is_empty() && !is_test {
         s3_service
             .requests
             .note_use(&request.access_key, request.time_ms);

@@ -395,7 +395,8 @@ pub(super) fn stored(outcome: Outcome, size: u64, summary: Summary) -> Result<St
     })
 }
 
-fn with_stored_tags(when: Precondition) -> Precondition {
+/// Converts the ETags in a condition from those that S3 shows to those that are stored.
+pub(super) fn with_stored_tags(when: Precondition) -> Precondition {
     let stored = |tags: Option<Vec<String>>| {
         tags.map(|tags| tags.iter().map(|tag| stored_etag(tag)).collect())
     };

@@ -18,7 +18,7 @@ use s3_wire::error::{Code, Result};
 use subtle::ConstantTimeEq;
 
 use super::attributes::{self, SECRET, StoredAttributes, StoredUpload, encode_checksum, id_of};
-use super::objects::{new_version, stored};
+use super::objects::{new_version, stored, with_stored_tags};
 use super::{Content, Opened, Reader, Store, refused, refused_condition, unexpected};
 use crate::model::{
     Attributes, Completion, DecidedAt, Part, Stored, Summary, Upload, upload_place,
@@ -181,7 +181,7 @@ impl Store {
             &summary,
             body,
             size,
-            when.clone(),
+            with_stored_tags(when.clone()),
         );
         let outcome = self.objects.commit(Change::Put(put)).await;
         // A part that was sent again meanwhile can still have the ETag that the client has named.

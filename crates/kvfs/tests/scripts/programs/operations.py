@@ -110,6 +110,7 @@ def supported():
     unknown_to_boto3 |= {"ListenBucketNotification", "GetBucketReplicationStatus", "ResetBucketReplication"}
     unknown_to_boto3 |= {"GetBucketReplicationMetrics", "GetBucketReplicationResetStatus"}
     unknown_to_boto3 |= {"CheckBucketReplication", "PairBucket", "RunPlan"}
+    unknown_to_boto3 |= {"AdoptOriginals", "BeginMove", "GetVerdicts", "PutRemoteObject"}
     return sorted({*names, "CopyObject", "UploadPartCopy"} - unknown_to_boto3)
 
 

@@ -18,7 +18,14 @@ async fn refuse_writes(
     request: Request,
     next: Next,
 ) -> Response {
-    if [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method()) {
+    // A comparison sends this read as a POST, because it needs a body.
+    let asks_for_verdicts = request.method() == Method::POST
+        && matches!(
+            request.uri().query(),
+            Some("kvfs-verdicts" | "kvfs-verdicts=")
+        );
+    if asks_for_verdicts || [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method())
+    {
         return next.run(request).await;
     }
     let primary = [(HeaderName::from_static(routes::HEADER_PRIMARY), primary)];

@@ -20,6 +20,7 @@ mod failover;
 mod forks;
 mod histories;
 mod identities;
+mod import_requests;
 mod limits;
 mod model;
 mod operators;

@@ -11,7 +11,7 @@ use s3_wire::address::parse_source;
 use s3_wire::operation::Operation::{
     self, CompleteMultipartUpload, CopyObject, CreateMultipartUpload, DeleteObject, ListChanges,
     ListMultipartUploads, ListObjectVersions, ListObjects, ListObjectsV2, MoveMirror, PutObject,
-    RevertChanges,
+    PutRemoteObject, RevertChanges,
 };
 use s3_wire::settings::lifecycle::DAY_MS;
 use s3_wire::settings::notification::literal_prefix;
@@ -159,7 +159,7 @@ impl RequestContext<'_> {
         };
         matches!(
             self.operation,
-            PutObject | CopyObject | CreateMultipartUpload
+            PutObject | PutRemoteObject | CopyObject | CreateMultipartUpload
         )
         .then_some(lock)
     }
@@ -170,5 +170,8 @@ pub(super) fn is_list(action: &str) -> bool {
 }
 
 fn creates_object(operation: Operation) -> bool {
-    matches!(operation, PutObject | CopyObject | CompleteMultipartUpload)
+    matches!(
+        operation,
+        PutObject | PutRemoteObject | CopyObject | CompleteMultipartUpload
+    )
 }

@@ -156,6 +156,14 @@ impl S3 {
         self
     }
 
+    /// Returns a client whose calls of `GetCallerIdentity` only test its secret, so that the store
+    /// does not show its access key as used.
+    pub fn testing_secret(mut self) -> Self {
+        self.iam_headers
+            .insert(api::headers::TESTS_SECRET, HeaderValue::from_static("true"));
+        self
+    }
+
     /// Returns a client that sends its signatures in a header.
     pub fn signing_headers(mut self) -> Self {
         Arc::make_mut(&mut self.settings).is_presigned = false;

@@ -285,7 +285,7 @@ impl Key {
     /// Returns whether the store has another secret for this key. No API returns a secret, so this
     /// sends a signed request as a test.
     async fn has_other_secret(&self, session: &Session<'_>) -> Result<bool> {
-        let with_key = Iam::new(session.s3_with(&self.id, &self.secret)?);
+        let with_key = Iam::new(session.s3_with(&self.id, &self.secret)?.testing_secret());
         match with_key.call("GetCallerIdentity", &[]).await {
             Ok(_) => Ok(false),
             Err(error) if is_unavailable(&error) => Err(error),

@@ -287,7 +287,8 @@ impl Work<'_> {
             .account
             .0
             .clone()
-            .with_key(&key.id, key.secret.as_bytes());
+            .with_key(&key.id, key.secret.as_bytes())
+            .testing_secret();
         match s3.iam("GetCallerIdentity", &[]).await {
             Err(NativeError::Refused { status, .. }) if status.is_client_error() => {
                 Ok(!key.is_enabled)

@@ -1,17 +1,22 @@
 //! Copies a bucket from another S3 store, the *source*, into the *target*. It works in rounds. Each
 //! round lists both sides, and works on several keys at a time.
 
-use std::cmp::Ordering;
 use std::sync::Arc;
 
+use domain::change::moving::Adoption;
+use domain::moving::MAX_BATCH;
+use domain::plural::counted;
 use http::Method;
 use s3_wire::xml::Element;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
+use crate::both_lists::{BothLists, KeyVersions};
 use crate::error::{Result, TransferError};
 use crate::job::{Job, Skipped, Transfer};
 use crate::key::KeyWork;
-use crate::listing::{Entry, Listing, UNNAMED};
+use crate::listing::{Listing, UNNAMED};
+use crate::remedy::Unrepaired;
 use crate::remote::{Remote, Request};
 use crate::report::{Amount, Report, push};
 use crate::settings;
@@ -19,6 +24,10 @@ use crate::settings;
 /// Maximum number of rounds that make changes. If clients of the source still write after that, a
 /// last round only compares.
 const MAX_ROUNDS: usize = 3;
+
+/// The number of times that both sides are listed while the applications pause: to count the
+/// deletes, to copy the last changes, to confirm them, and to compare.
+const LISTS_IN_PAUSE: u64 = 4;
 
 /// Returns the names of all buckets in a store.
 pub async fn buckets(store: &Remote) -> Result<Vec<String>> {
@@ -107,15 +116,17 @@ async fn rounds(
     let (job, versioning) = settings::begin(transfer, bucket, prefix, report).await?;
     let job = Arc::new(job);
     if job.keeps_null() {
-        let mut round = Round::new(&job, 0);
+        let mut round = Round::new(&job, 0, false);
         round.only_null = true;
         round.run(prefix).await?;
         // Keep only the counts of the work done. The next round reports the remaining differences
         // again, so they would otherwise be counted twice.
         report.add_work(&round.report);
     }
+    let mut has_raced_here = false;
     for nth in 0.. {
-        let mut round = Round::new(&job, nth);
+        let begun = Instant::now();
+        let mut round = Round::new(&job, nth, has_raced_here);
         let ended = round.run(prefix).await;
         let Round {
             repairs,
@@ -126,11 +137,37 @@ async fn rounds(
         let may_differ = found.has_raced || found.has_changed() && !transfer.options.is_alone;
         if is_unordered || ended.is_ok() && repairs && may_differ {
             report.add_work(&found);
+            has_raced_here = found.has_raced_here;
         } else {
             report.add(found);
             ended?;
+            if transfer.options.lazy_source.is_some() && !job.moving.is_moved_in {
+                report.pause_ms = Some(LISTS_IN_PAUSE * begun.elapsed().as_millis() as u64);
+            }
             break;
         }
+    }
+    report_totals(&job, report);
+    job.finish(&versioning, report).await
+}
+
+/// Adds the findings that take one line for the whole bucket.
+fn report_totals(job: &Job, report: &mut Report) {
+    let bucket = &job.bucket;
+    if report.only_at_source > 0 && job.transfer.options.compares_content {
+        report.differ(format!(
+            "{bucket}: the bytes of {} were not compared, because only the source has them; \
+             compare again when `kvfs status` shows that kvfs has fetched them",
+            counted(report.only_at_source, "version")
+        ));
+    }
+    if report.from_other_address > 0 {
+        report.leave_behind(format!(
+            "{bucket}: the move does not cover {} that an import from another address has copied, \
+             so kvfs will not delete them in the source; compare them with --compare --content, \
+             and delete them there yourself",
+            counted(report.from_other_address, "version")
+        ));
     }
     if report.with_other_time > 0 {
         report.leave_behind(format!(
@@ -139,13 +176,14 @@ async fn rounds(
             report.with_other_time
         ));
     }
-    job.finish(&versioning, report).await
 }
 
 /// One pass over both lists.
 struct Round<'a> {
     job: &'a Arc<Job>,
     repairs: bool,
+    /// The reason why it does not repair.
+    unrepaired: Unrepaired,
     is_first: bool,
     /// Whether the round copies only the versions that keep the id `null`. They must be copied
     /// before versioning is enabled in the target.
@@ -153,67 +191,54 @@ struct Round<'a> {
     working: JoinSet<Report>,
     /// The number of consecutive keys for which a store has not responded.
     failures: usize,
+    /// The versions of the source that wait to be recorded in the move of the bucket.
+    adoptions: Vec<Adoption>,
     report: Report,
 }
 
 impl<'a> Round<'a> {
-    fn new(job: &'a Arc<Job>, nth: usize) -> Self {
+    fn new(job: &'a Arc<Job>, nth: usize, has_raced_here: bool) -> Self {
         Self {
             job,
             repairs: !job.transfer.options.only_compares && !job.would_expose && nth < MAX_ROUNDS,
+            unrepaired: Unrepaired::of(&job.transfer.options, job.would_expose, has_raced_here),
             is_first: nth == 0,
             only_null: false,
             working: JoinSet::new(),
             failures: 0,
+            adoptions: Vec::new(),
             report: Report::default(),
         }
     }
 
     async fn run(&mut self, prefix: &str) -> Result<()> {
         let listed = self.list(prefix).await;
-        // Wait for the keys in progress even if a list has failed.
-        let finished = self.finish_until(0).await;
-        listed.and(finished)
+        // Wait for all keys in progress even after an error. Otherwise their multipart uploads
+        // would stay in the target.
+        let mut finished = Ok(());
+        while !self.working.is_empty() {
+            finished = finished.and(self.finish_until(0).await);
+        }
+        listed.and(finished)?;
+        self.job.adopt_originals(&self.adoptions).await
     }
 
     async fn list(&mut self, prefix: &str) -> Result<()> {
-        let (job, transfer) = (self.job, &self.job.transfer);
-        let mut source = Listing::new(&transfer.source, &job.bucket, prefix, job.has_versions);
-        let mut target = Listing::new(&transfer.target, &job.bucket, prefix, job.has_versions);
-        let mut theirs = match source.next().await {
-            // `metadata` is an extension of MinIO that adds tags and locks to a list. Some stores
-            // refuse that parameter, so list again without it.
-            Err(error)
-                if error.is_unsupported() || error.status().is_some_and(|status| status == 400) =>
-            {
-                source.wants_metadata = false;
-                source.next().await?
+        let job = self.job;
+        let mut lists = BothLists::open(job, prefix).await?;
+        while let Some(found) = lists.next().await? {
+            // After a move, a key that only the target has was freed, or is the work of a client.
+            if found.source.is_empty() && job.moving.is_moved_in {
+                continue;
             }
-            first => first?,
-        };
-        let mut ours = match target.next().await {
-            Err(error) if error.is_not_found() && transfer.options.only_compares => None,
-            first => first?,
-        };
-
-        loop {
-            let order = match (&theirs, &ours) {
-                (None, None) => break,
-                (Some(theirs), Some(ours)) => theirs.0.cmp(&ours.0),
-                (Some(_), None) => Ordering::Less,
-                (None, Some(_)) => Ordering::Greater,
-            };
-            let (mut there, mut here) = (None, None);
-            if order.is_le() {
-                there = std::mem::replace(&mut theirs, source.next().await?);
+            self.finish_until(job.transfer.options.jobs - 1).await?;
+            self.begin(found);
+            if self.adoptions.len() >= MAX_BATCH {
+                job.adopt_originals(&self.adoptions).await?;
+                self.adoptions.clear();
             }
-            if order.is_ge() {
-                here = std::mem::replace(&mut ours, target.next().await?);
-            }
-            self.finish_until(transfer.options.jobs - 1).await?;
-            self.begin(there, here);
         }
-        for key in source.unnamed {
+        for key in lists.unnamed() {
             self.report.missing += 1;
             push(
                 &mut self.report.problems,
@@ -223,12 +248,15 @@ impl<'a> Round<'a> {
         Ok(())
     }
 
-    /// Begins the work on a key that at least one side has.
-    fn begin(&mut self, there: Option<Entry>, here: Option<Entry>) {
-        let ((their_key, mut source), (our_key, here)) =
-            (there.unwrap_or_default(), here.unwrap_or_default());
-        let key = their_key.max(our_key);
+    /// Begins the work on a key.
+    fn begin(&mut self, found: KeyVersions) {
+        let KeyVersions {
+            key,
+            mut source,
+            here,
+        } = found;
         let (job, repairs, is_first) = (self.job.clone(), self.repairs, self.is_first);
+        let unrepaired = self.unrepaired;
         let has_null = source.first().is_some_and(|oldest| job.stays_null(oldest));
         if self.only_null {
             if !has_null {
@@ -249,6 +277,7 @@ impl<'a> Round<'a> {
                 source,
                 here,
                 repairs,
+                unrepaired,
                 report: Report::default(),
             };
             let report = work.run().await;
@@ -270,7 +299,8 @@ impl<'a> Round<'a> {
         });
     }
 
-    /// Waits until at most `most` keys are in progress. Fails if a store seems to be down.
+    /// Waits until at most `most` keys are in progress. Fails if a store seems to be down, or if
+    /// the target is full.
     async fn finish_until(&mut self, most: usize) -> Result<()> {
         while self.working.len() > most {
             let Some(done) = self.working.join_next().await else {
@@ -278,7 +308,11 @@ impl<'a> Round<'a> {
             };
             let mut report = done.map_err(|error| TransferError::Invalid(error.to_string()))?;
             let failure = report.failure.take();
+            self.adoptions.append(&mut report.adoptions);
             self.report.add(report);
+            if matches!(failure, Some(TransferError::NoSpace)) {
+                return Err(TransferError::NoSpace);
+            }
             self.failures = if failure.is_some() {
                 self.failures + 1
             } else {

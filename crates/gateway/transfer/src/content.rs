@@ -18,7 +18,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, Method, StatusCode, header};
 use md5::{Digest, Md5};
 use platform::sync::Mutex;
-use s3_wire::checksum::Algorithm;
+use s3_wire::checksum::{Algorithm, StoredChecksum};
+use s3_wire::moving::SourcePart;
 
 use crate::encryption::Encryption;
 use crate::error::{Result, TransferError};
@@ -27,7 +28,7 @@ use crate::interrupted::{FinishedParts, UploadPlan};
 use crate::job::{Job, MARK, Transfer};
 use crate::parts::{
     MAX_PARTS, MAX_WHOLE, MIN_PART, PARTS_AT_ONCE, Upload, Written, even_parts, is_hashed,
-    tag_of_parts, written,
+    part_count, tag_of_parts, written,
 };
 use crate::plan::Version;
 use crate::properties::Properties;
@@ -58,7 +59,7 @@ pub(crate) struct NewCopy<'a> {
 
 impl NewCopy<'_> {
     /// Adds the source mark and the precondition to the request that makes the copy visible.
-    fn commit<'r>(&self, request: Request<'r>) -> Result<Request<'r>> {
+    pub(crate) fn commit<'r>(&self, request: Request<'r>) -> Result<Request<'r>> {
         let Some(mark) = &self.mark else {
             return Ok(request);
         };
@@ -92,10 +93,7 @@ impl Job {
             let request = new.commit(self.request(Method::DELETE, new.key))?;
             return Ok(written(&self.transfer.target.call(&request, b"").await?));
         }
-        let count: Option<u64> = version
-            .etag
-            .rsplit_once('-')
-            .and_then(|parts| parts.1.parse().ok());
+        let count = part_count(&version.etag);
         if count == Some(1) && version.bytes == 0 && options.is_from_files {
             return self.copy_parts(new, 1, &[0]).await;
         }
@@ -183,7 +181,7 @@ impl Job {
     }
 
     /// Returns a request with the headers of the new object. `found` are the headers in the source.
-    fn describe<'r>(
+    pub(crate) fn describe<'r>(
         &'r self,
         method: Method,
         new: &NewCopy<'r>,
@@ -221,12 +219,9 @@ impl Job {
         let (source, target) = (&self.transfer.source, &self.transfer.target);
         let found = self.head(source, new.key, new.version).await?;
         let mut request = self.describe(Method::POST, new, &found)?;
-        if let Some((algorithm, value)) = checksum(&found).filter(|_| new.mark.is_some()) {
-            let is_full = text(&found, "x-amz-checksum-type")
-                .map_or(!value.contains('-'), |kind| kind == "FULL_OBJECT");
-            if is_full && algorithm.can_be_full() {
-                request = request.header("x-amz-checksum-type", "FULL_OBJECT")?;
-            }
+        let is_full = |whole: StoredChecksum| !whole.is_composite && whole.algorithm.can_be_full();
+        if new.mark.is_some() && object_checksum(&found).is_some_and(is_full) {
+            request = request.header("x-amz-checksum-type", "FULL_OBJECT")?;
         }
         let plan = UploadPlan {
             etag: new.version.etag.clone(),
@@ -256,42 +251,65 @@ impl Job {
     /// Returns the lengths of the parts for the copy. They are those of the source, if the source
     /// reports them and S3 allows them.
     async fn part_sizes(&self, new: &NewCopy<'_>, count: u64) -> Result<Vec<u64>> {
-        let size = |number: u64| async move {
-            let request = self.about(Method::HEAD, new.key, new.version, "");
-            let request = request.with("partNumber", number.to_string());
-            match self.transfer.source.call(&request, b"").await {
-                Ok(found) => {
-                    Ok(text(&found, "content-length").and_then(|length| length.parse().ok()))
-                }
-                Err(error) if error.is_transient() => Err(error),
-                Err(_) => Ok(None),
-            }
-        };
+        Ok(match self.source_parts(new, count, MIN_PART).await? {
+            Some(parts) => parts.iter().map(|part| part.size).collect(),
+            None => even_parts(new.version.bytes, count),
+        })
+    }
+
+    /// Returns the `count` parts of a version in the source, if it has several, the source reports
+    /// them, and all but the last have at least `min_bytes`.
+    pub(crate) async fn source_parts(
+        &self,
+        new: &NewCopy<'_>,
+        count: u64,
+        min_bytes: u64,
+    ) -> Result<Option<Vec<SourcePart>>> {
+        if !(2..=MAX_PARTS).contains(&count) {
+            return Ok(None);
+        }
         let bytes = new.version.bytes;
         // An empty last part is accepted only if the source is read from the files of a stopped
         // store. A running store that ignores `partNumber` reports the whole object's length for
         // part 1, which would look the same.
         let least = u64::from(!self.transfer.options.is_from_files);
         // Ask for the first part alone, to find out whether the store supports `partNumber`.
-        if (2..=MAX_PARTS).contains(&count)
-            && size(1)
-                .await?
-                .is_some_and(|first| (MIN_PART..=bytes - least).contains(&first))
-        {
-            let sizes = stream::iter(1..=count).map(size).buffered(PARTS_AT_ONCE);
-            let sizes: Vec<u64> = sizes.map_ok(|size| size.unwrap_or(0)).try_collect().await?;
-            let is_allowed = sizes.iter().rev().skip(1).all(|size| *size >= MIN_PART)
-                && sizes.last() >= Some(&least);
-            if is_allowed
-                && sizes
-                    .iter()
-                    .try_fold(0, |sum: u64, size| sum.checked_add(*size))
-                    == Some(bytes)
-            {
-                return Ok(sizes);
-            }
+        let first = self.source_part(new, 1).await?;
+        if !(min_bytes..=bytes - least).contains(&first.size) {
+            return Ok(None);
         }
-        Ok(even_parts(bytes, count))
+
+        let others = stream::iter(2..=count).map(|number| self.source_part(new, number));
+        let mut parts: Vec<SourcePart> = others.buffered(PARTS_AT_ONCE).try_collect().await?;
+        parts.insert(0, first);
+        let sizes = || parts.iter().map(|part| part.size);
+        let is_allowed = sizes().rev().skip(1).all(|size| size >= min_bytes)
+            && sizes().next_back() >= Some(least)
+            && sizes().try_fold(0, u64::checked_add) == Some(bytes);
+        Ok(is_allowed.then_some(parts))
+    }
+
+    /// Returns a part of a version in the source. Its length is 0 if the source does not report it.
+    pub(crate) async fn source_part(&self, new: &NewCopy<'_>, number: u64) -> Result<SourcePart> {
+        let request = self.about(Method::HEAD, new.key, new.version, "");
+        let request = request
+            .with("partNumber", number.to_string())
+            .header("x-amz-checksum-mode", "ENABLED")?;
+        let found = match self.transfer.source.call(&request, b"").await {
+            Err(error) if error.is_transient() => return Err(error),
+            found => found.unwrap_or_default(),
+        };
+
+        let size = text(&found, "content-length").and_then(|length| length.parse().ok());
+        let of_part = checksum(&found).map(|(algorithm, value)| StoredChecksum {
+            algorithm,
+            value: value.into(),
+            is_composite: false,
+        });
+        Ok(SourcePart {
+            size: size.unwrap_or(0),
+            checksum: of_part.filter(StoredChecksum::is_valid),
+        })
     }
 
     /// Copies the parts of an upload that are not `finished` yet, and completes it.
@@ -408,7 +426,7 @@ impl Job {
     }
 
     /// Begins to read a version, or a range of it, as it is stored.
-    async fn read(
+    pub(crate) async fn read(
         &self,
         store: &Remote,
         key: &str,
@@ -516,8 +534,11 @@ impl Job {
         {
             return Ok(false);
         }
-        Ok(trusts_tags && theirs.etag == ours.etag
-            || self.has_same_bytes(key, theirs, ours).await?)
+        // The target would pass a read of an unfetched copy on to the source, which proves nothing.
+        Ok(
+            (trusts_tags || theirs.is_unfetched()) && theirs.etag == ours.etag
+                || self.has_same_bytes(key, theirs, ours).await?,
+        )
     }
 
     /// Reads a version in the source and one in the target, and compares their hashes.
@@ -534,8 +555,19 @@ impl Job {
     }
 }
 
-fn checksum(headers: &HeaderMap) -> Option<(Algorithm, &str)> {
+pub(crate) fn checksum(headers: &HeaderMap) -> Option<(Algorithm, &str)> {
     Algorithm::ALL
         .into_iter()
         .find_map(|algorithm| Some((algorithm, text(headers, algorithm.header())?)))
+}
+
+/// Returns the checksum in the headers of a whole object.
+pub(crate) fn object_checksum(headers: &HeaderMap) -> Option<StoredChecksum> {
+    let (algorithm, value) = checksum(headers)?;
+    let kind = text(headers, "x-amz-checksum-type");
+    Some(StoredChecksum {
+        algorithm,
+        value: value.into(),
+        is_composite: kind.map_or(value.contains('-'), |kind| kind != "FULL_OBJECT"),
+    })
 }

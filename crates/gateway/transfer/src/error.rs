@@ -67,6 +67,12 @@ pub enum TransferError {
         /// The store's explanation.
         reason: String,
     },
+    /// The disks of the store into which an import copies are full.
+    #[error(
+        "kvfs has no space left, so the import has stopped; add a disk or delete objects, and run \
+         the import again. If the source is on the same drives, import with --lazy"
+    )]
+    NoSpace,
     /// A request to the native (non-S3) API of kvfs has failed, or reading the body of a download
     /// has.
     #[error("{0}")]
@@ -126,6 +132,7 @@ impl TransferError {
     pub fn status(&self) -> Option<StatusCode> {
         match self {
             Self::Refused { status, .. } => Some(*status),
+            Self::NoSpace => Some(StatusCode::INSUFFICIENT_STORAGE),
             Self::Gateway(error) => match **error {
                 NativeError::Refused { status, .. } => Some(status),
                 _ => None,

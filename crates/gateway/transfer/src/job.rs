@@ -66,6 +66,9 @@ pub struct Options {
     pub skipped: Vec<Skipped>,
     /// How the user leaves something out, for the advice in messages.
     pub skip_syntax: SkipSyntax,
+    /// For a lazy import, which leaves the bytes in the source: the name of the target through
+    /// which the store reads them. The import begins the [move](domain::moving) of each bucket.
+    pub lazy_source: Option<String>,
 }
 
 /// The way in which a user tells a transfer to leave something out.
@@ -168,6 +171,17 @@ pub(crate) enum Scope {
     Shared,
 }
 
+/// What the [move](domain::moving) of a bucket means for an import into it.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Moving {
+    /// Whether the target is asked what it has recorded of each version of the source.
+    pub needs_verdicts: bool,
+    /// Whether the bucket moves from this source, so that the import records its copies.
+    pub records_originals: bool,
+    /// Whether the store may delete at the source, which thereby has lost its authority.
+    pub is_moved_in: bool,
+}
+
 /// The transfer of one bucket.
 pub struct Job {
     /// The two stores, and the options.
@@ -191,6 +205,7 @@ pub struct Job {
     /// Whether the source may have a public access block that the target lacks.
     pub(crate) lacks_block: bool,
     pub(crate) scope: Scope,
+    pub(crate) moving: Moving,
     /// Whether objects are only compared and not copied, because the target's bucket would make
     /// them public.
     pub(crate) would_expose: bool,
@@ -215,6 +230,7 @@ impl Job {
             encryption: Encryption::default(),
             lacks_block: false,
             scope: Scope::Bucket,
+            moving: Moving::default(),
             would_expose: false,
             buffer: Semaphore::new(BUFFER_BYTES),
             interrupted: Interrupted::default(),

@@ -7,20 +7,21 @@
 //! version.
 
 mod adoption;
+mod conflicts;
 
 use std::fmt::Display;
 
 use client::ErrorCode;
-use http::Method;
+use http::{Method, StatusCode};
 use s3_wire::attributes::SourceMark;
 
 use crate::content::NewCopy;
 use crate::error::{Result, TransferError};
 use crate::job::{Job, MARK, Skipped};
-use crate::listing::Listing;
+use crate::parts::Written;
 use crate::plan::{NULL, Plan, Version, plan};
 use crate::properties::{BYPASS, Kind, Properties, compliance_until};
-use crate::remedy::{self, AGAIN, Unrepaired};
+use crate::remedy::{self, AGAIN, BY_HAND, Unrepaired};
 use crate::report::{Report, push};
 
 /// The reason that is reported for a version which the transfer leaves alone in the target.
@@ -35,19 +36,25 @@ pub(crate) struct KeyWork<'a> {
     pub here: Vec<Version>,
     /// Whether differences are repaired, and not only reported.
     pub repairs: bool,
+    /// The reason why they are not.
+    pub unrepaired: Unrepaired,
     pub report: Report,
 }
 
 impl KeyWork<'_> {
-    /// Returns the report. Its `failure` is set if a store does not respond.
+    /// Returns the report. Its `failure` is set if a store does not respond, or the target is full.
     pub async fn run(mut self) -> Report {
         if let Err(error) = self.steps().await {
             self.report.has_raced |= error.is_race();
+            self.report.has_raced_here =
+                error.is_race() && self.job.transfer.target.has_sent(&error);
             if self.report.differences() == 0 {
                 let advice = self.remedy_for(&error);
                 self.differ(format_args!("could not be compared: {error}; {advice}"));
             }
-            self.report.failure = Some(error).filter(TransferError::is_transient);
+            if error.is_transient() || matches!(error, TransferError::NoSpace) {
+                self.report.failure = Some(error);
+            }
         }
         self.report.equal = u64::from(self.report.differences() == 0);
         self.report
@@ -64,35 +71,30 @@ impl KeyWork<'_> {
             .map(|(at, copy)| (self.source[*at].clone(), self.here[*copy].clone()));
         let pairs: Vec<(Version, Version)> = pairs.collect();
 
-        // Do not copy over a client's work. A new copy would hide the client's version, or replace
-        // the tags that the client has set.
-        let is_clients = |version: &Version| {
-            version
-                .mark
-                .as_ref()
-                .is_none_or(|mark| mark.is_changed && !self.job.has_versions)
-        };
-        let is_blocked = !self.job.transfer.options.overwrites
-            && (self.here.last().is_some_and(is_clients) || self.is_deleted_here().await?);
-        if is_blocked && !plan.missing.is_empty() {
-            self.written_here(format_args!(
-                "{NOT_OURS}, and the source has another version; pass --overwrite to copy the \
-                 source's version"
-            ));
+        self.record_originals(&pairs);
+        let unfetched = pairs.iter().filter(|pair| pair.0.is_unfetched());
+        self.report.only_at_source = unfetched.count() as u64;
+
+        if let Some(conflict) = self.conflict(&plan).await? {
+            self.written_here(conflict);
             return Ok(());
         }
         if !self.repairs {
-            let advice = self.unrepaired();
+            let advice = self.unrepaired;
             self.miss(plan.missing.len(), format_args!("not copied yet; {advice}"));
         } else if !plan.missing.is_empty() {
             self.copy_missing(plan).await?;
             plan = self.plan();
         }
 
+        let advice = if self.job.moving.is_moved_in {
+            BY_HAND
+        } else {
+            "an import with --delete copies the versions again in their order"
+        };
         self.miss(
             plan.gaps.len(),
-            "older than a version that is already in kvfs; an import with --delete copies the \
-             versions again in their order",
+            format_args!("older than a version that is already in kvfs; {advice}"),
         );
         if self.job.has_versions || self.source.is_empty() || self.report.missing == 0 {
             for at in &plan.foreign {
@@ -158,25 +160,13 @@ impl KeyWork<'_> {
         }
     }
 
-    /// Returns whether a client's delete marker hides the key in the target. A list without
-    /// versions does not show that.
-    async fn is_deleted_here(&self) -> Result<bool> {
-        let job = self.job;
-        if job.has_versions || job.earlier_versioning.is_empty() || !self.here.is_empty() {
-            return Ok(false);
-        }
-        let mut listing = Listing::new(&job.transfer.target, &job.bucket, self.key, true);
-        let found = listing.next().await?.filter(|(key, _)| key == self.key);
-        let newest = found.and_then(|(_, mut versions)| versions.pop());
-        Ok(newest.is_some_and(|version| version.is_marker && version.mark.is_none()))
-    }
-
     fn plan(&self) -> Plan {
-        plan(
-            &self.source,
-            &self.here,
-            self.repairs && self.job.transfer.options.deletes,
-        )
+        let fills_gaps = self.repairs && self.job.transfer.options.deletes;
+        let mut plan = plan(&self.source, &self.here, fills_gaps);
+        if self.job.moving.is_moved_in {
+            plan.defer_to_target(&self.source);
+        }
+        plan
     }
 
     async fn set_mark(&self, copy: &Version, id: &str) -> Result<()> {
@@ -196,6 +186,13 @@ impl KeyWork<'_> {
             let Err(error) = self.copy(at).await else {
                 continue;
             };
+            // Every further copy would take the last free space, or fail in the same way.
+            if error.status() == Some(StatusCode::INSUFFICIENT_STORAGE)
+                && self.job.transfer.target.has_sent(&error)
+            {
+                self.report.missing += 1 + missing.len() as u64;
+                return Err(TransferError::NoSpace);
+            }
             if !error.is_one_of(&[ErrorCode::InvalidObjectState]) {
                 let ends = error.is_race() || error.is_transient();
                 let versions = 1 + if ends { missing.len() } else { 0 };
@@ -243,7 +240,7 @@ impl KeyWork<'_> {
             stamp: None,
             encryption: None,
         };
-        let written = match job.copy(&new).await {
+        let (written, is_remote) = match write(job, &new).await {
             Err(error)
                 if job.transfer.target.has_sent(&error)
                     && !version.is_marker
@@ -252,7 +249,7 @@ impl KeyWork<'_> {
                         .is_some_and(|status| status == 400 || status == 403) =>
             {
                 new.encryption = Some(job.other_encryption());
-                let written = job.copy(&new).await.map_err(|_| error.clone())?;
+                let written = write(job, &new).await.map_err(|_| error.clone())?;
                 let message = self.named(format_args!(
                     "it is encrypted with the default key of kvfs, because {error}"
                 ));
@@ -263,7 +260,12 @@ impl KeyWork<'_> {
         };
 
         self.report.copied += 1;
-        self.report.copied_bytes += version.bytes;
+        if is_remote {
+            self.report.remote += 1;
+            self.report.remote_bytes += version.bytes;
+        } else {
+            self.report.copied_bytes += version.bytes;
+        }
         job.transfer.tally.moved.lock().add(1, 0);
         if written.etag != version.etag {
             let message = format!("the ETag {} is {} here", version.etag, written.etag);
@@ -301,6 +303,11 @@ impl KeyWork<'_> {
                  and import again{flag}"
             ));
         }
+        // After a move, the tags and locks in the target are the valid ones.
+        if job.moving.is_moved_in {
+            return Ok(());
+        }
+
         let (updated, different) = (self.report.updated, self.report.different);
         let is_changed = copy.mark.as_ref().is_some_and(|mark| mark.is_changed);
         for kind in job.kinds() {
@@ -332,7 +339,7 @@ impl KeyWork<'_> {
                 continue;
             }
             if !self.repairs {
-                let advice = self.unrepaired();
+                let advice = self.unrepaired;
                 self.differ(format_args!("other {name}; {advice}"));
                 continue;
             }
@@ -375,7 +382,7 @@ impl KeyWork<'_> {
              import with --delete removes it from kvfs"
                 .into()
         } else if !self.repairs {
-            self.unrepaired().to_string()
+            self.unrepaired.to_string()
         } else {
             let mut may_lack_hold = false;
             let deleted = async {
@@ -491,23 +498,17 @@ impl KeyWork<'_> {
     }
 
     async fn delete(&self, copy: &Version) -> Result<()> {
+        // The store knows an import by its mark, and refuses its deletes in a bucket that has moved
+        // in. If this creates a delete marker, the mark also tells it from a client's delete.
         let mut request = self
             .job
             .about(Method::DELETE, self.key, copy, "")
-            .header(BYPASS, "true")?;
-        if !self.job.has_versions {
-            // If this creates a delete marker, give it a mark, so that it is not taken for a
-            // client's delete.
-            request = request.header(MARK, &self.job.mark(NULL))?;
-        }
+            .header(BYPASS, "true")?
+            .header(MARK, &self.job.mark(NULL))?;
         if !copy.is_marker {
             request = request.header("if-match", &format!("\"{}\"", copy.etag))?;
         }
         self.job.transfer.target.call(&request, b"").await.map(drop)
-    }
-
-    fn unrepaired(&self) -> Unrepaired {
-        Unrepaired::of(&self.job.transfer.options, self.job.would_expose)
     }
 
     /// Returns the remedy for an error that has interrupted a copy or a comparison.
@@ -548,4 +549,12 @@ impl KeyWork<'_> {
             push(&mut self.report.problems, message);
         }
     }
+}
+
+/// Creates a copy. Also returns whether its bytes have stayed in the source.
+async fn write(job: &Job, new: &NewCopy<'_>) -> Result<(Written, bool)> {
+    Ok(match job.copy_lazily(new).await? {
+        Some(written) => (written, true),
+        None => (job.copy(new).await?, false),
+    })
 }

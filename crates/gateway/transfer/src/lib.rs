@@ -11,13 +11,18 @@
 //!
 //! Rounds repeat until one changes nothing. [`Report::is_equal`] describes that last round.
 //!
+//! A *lazy* import creates the same versions without their bytes (`lazy`), and records what it has
+//! taken over ([`originals`]), so that the store can fetch the bytes and free the source later.
+//!
 //! Cost: a round lists both buckets, and holds one page of each. If the source's list lacks tags
 //! and locks, they are requested separately for each version.
 //!
 //! [`copier`] has the parts of a mirror that the crate `replication` uses as well.
 //! [`files`] uses the same lists, retries and multipart uploads for local directories.
 //! [`equality`] decides when two settings of a bucket are equal.
+//! [`source`] is the client with which a gateway reads and frees the source of a move.
 
+mod both_lists;
 mod bucket;
 mod content;
 pub mod copier;
@@ -32,8 +37,10 @@ mod interrupted;
 mod job;
 mod key;
 mod labels;
+mod lazy;
 mod listing;
 mod mirror;
+pub mod originals;
 mod parts;
 mod plan;
 mod properties;
@@ -42,8 +49,10 @@ mod remedy;
 pub mod remote;
 mod report;
 mod settings;
+pub mod source;
 pub mod stamp;
 mod surplus;
+mod survey;
 mod unfinished;
 
 pub use bucket::{buckets, count, dated_buckets, transfer};
@@ -55,3 +64,4 @@ pub use mirror::{Mirror, MirrorOptions, Round};
 pub use parts::Written;
 pub use report::{Amount, Report, Tally};
 pub use surplus::surplus_buckets;
+pub use survey::{Surveyed, survey};

@@ -238,6 +238,9 @@ impl Listing {
                 listed => break listed?,
             }
         };
+        if let Some(date) = date {
+            remote.note_date(date);
+        }
         for (_, version) in &mut page.entries {
             let left = date.and_then(|date| version.ambiguous_for(date));
             version.ambiguous_until = left.map(|left| Instant::now() + left);
@@ -380,6 +383,7 @@ fn version(element: &Element<'_>, wants_labels: bool) -> Parsed<Version> {
         labels: labels.transpose()?,
         author: element.text_of(s3_wire::authors::ELEMENT)?.map(Into::into),
         ambiguous_until: None,
+        verdict: None,
     })
 }
 

@@ -141,6 +141,11 @@ pub fn is_md5(etag: &str) -> bool {
     etag.len() == MD5_DIGITS
 }
 
+/// Returns the number of parts that the ETag of a multipart upload names.
+pub(crate) fn part_count(etag: &str) -> Option<u64> {
+    etag.rsplit_once('-')?.1.parse().ok()
+}
+
 /// Returns whether the ETag can be a hash of the content. With some encryption it is not.
 pub(crate) fn is_hashed(headers: &HeaderMap) -> bool {
     text(headers, "x-amz-server-side-encryption").is_none_or(|algorithm| algorithm == "AES256")

@@ -14,6 +14,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use domain::moving::SourceVersion;
+use domain::moving::freeing::Verdict;
 use s3_wire::attributes::SourceMark;
 use s3_wire::query::encode;
 use tokio::time::Instant;
@@ -35,8 +37,7 @@ pub struct Version {
     pub etag: String,
     /// The length of the content.
     pub bytes: u64,
-    /// The modification time by the store's own clock, in Unix milliseconds. It is never compared
-    /// with another clock.
+    /// The modification time by the store's own clock, in Unix milliseconds.
     pub(crate) modified_ms: i64,
     /// Whether this is a delete marker.
     pub is_marker: bool,
@@ -55,6 +56,8 @@ pub struct Version {
     pub(crate) author: Option<String>,
     /// Until this time, a later write could get the same [identity](Self::identity).
     pub(crate) ambiguous_until: Option<Instant>,
+    /// For a version of the source, what the move of its bucket has of it, if that was asked.
+    pub(crate) verdict: Option<Verdict>,
 }
 
 impl Version {
@@ -68,11 +71,41 @@ impl Version {
         }
     }
 
+    /// Returns the description by which a move knows this version of its source. `has_versions`
+    /// says whether it is from a list of all versions.
+    pub fn to_source(&self, key: &str, has_versions: bool) -> SourceVersion {
+        SourceVersion {
+            key: key.into(),
+            id: has_versions.then(|| self.id.clone()),
+            etag: self.etag.clone(),
+            size: self.bytes,
+            modified_ms: self.modified_ms,
+            is_marker: self.is_marker,
+        }
+    }
+
+    /// Returns whether the move of its bucket is known to have taken over this version.
+    pub(crate) fn is_recorded(&self) -> bool {
+        self.verdict
+            .is_some_and(|verdict| verdict != Verdict::Unknown)
+    }
+
+    /// Returns whether the move of its bucket has yet to fetch the bytes of this version.
+    pub(crate) fn is_unfetched(&self) -> bool {
+        self.verdict == Some(Verdict::Remote)
+    }
+
     /// Returns a property as the list shows it.
     pub(crate) fn shown(&self, kind: Kind) -> &str {
         self.listed
             .as_ref()
             .map_or("", |listed| &listed.0[kind as usize])
+    }
+
+    /// Returns whether the list shows a legal hold, or a retention that has not ended.
+    pub(crate) fn is_locked(&self, now_ms: u64) -> bool {
+        let retention = self.shown(Kind::Retention);
+        !self.shown(Kind::Hold).is_empty() || !Kind::Retention.is_same(retention, "", now_ms)
     }
 
     /// Returns the text by which marks name this version. For a version without an id, it includes
@@ -109,6 +142,22 @@ pub(crate) struct Plan {
     pub surplus: Vec<usize>,
     /// Versions in the target that have no mark.
     pub foreign: Vec<usize>,
+}
+
+impl Plan {
+    /// Adapts the plan to a bucket that has moved in, where the target has the authority.
+    ///
+    /// A recorded version without a copy was deleted by a client, and a copy without an original
+    /// was freed. Neither is a difference. A version below a recorded one is outdated, so it counts
+    /// as a gap, and is not copied.
+    pub fn defer_to_target(&mut self, source: &[Version]) {
+        let last_recorded = source.iter().rposition(Version::is_recorded);
+        let outdated = self.missing.extract_if(.., |at| Some(*at) <= last_recorded);
+        self.gaps.extend(outdated);
+        self.gaps.retain(|at| !source[*at].is_recorded());
+        self.surplus.clear();
+        self.foreign.clear();
+    }
 }
 
 /// Compares two lists, each with the oldest version first. With `fills_gaps`, the versions after a
@@ -221,6 +270,35 @@ mod tests {
             } = planned(source, here, fills_gaps);
             let found = format!("{missing:?} {gaps:?} {surplus:?} {foreign:?}");
             assert_eq!(found, expected, "{source} {here}");
+        }
+    }
+
+    #[test]
+    fn a_bucket_that_has_moved_in_gets_only_later_versions() {
+        #[rustfmt::skip]
+        let table = [
+            // case                            source recorded here   missing, gaps
+            ("a client has deleted the copy",  "1",   "1",     "",    "[] []"),
+            ("the original was freed",         "2",   "2",     "12c", "[] []"),
+            ("a late write",                   "12",  "1",     "1",   "[1] []"),
+            ("a late write to a deleted key",  "12",  "1",     "",    "[1] []"),
+            ("a version below a deleted one",  "12",  "2",     "",    "[] [0]"),
+            ("copies in another order",        "12",  "12",    "21",  "[] []"),
+        ];
+        for (case, source, recorded, here, expected) in table {
+            let judged = |id: char| Version {
+                verdict: Some(if recorded.contains(id) {
+                    Verdict::Safe
+                } else {
+                    Verdict::Unknown
+                }),
+                ..version(id)
+            };
+            let mut plan = planned(source, here, false);
+            plan.defer_to_target(&Vec::from_iter(source.chars().map(judged)));
+            let found = format!("{:?} {:?}", plan.missing, plan.gaps);
+            assert_eq!(found, expected, "{case}");
+            assert!(plan.surplus.is_empty() && plan.foreign.is_empty(), "{case}");
         }
     }
 

@@ -15,6 +15,10 @@ use crate::properties::compliance_until;
 /// The remedy for a difference that an error has caused. It follows the text of that error.
 pub(crate) const AGAIN: &str = "once the cause is gone, run the import again";
 
+/// The remedy for a version of the source that an import cannot add to a bucket that has moved in.
+pub(crate) const BY_HAND: &str = "if you need the source's version, download it with an S3 client; \
+    then delete it in the source";
+
 /// The reason why a run only reports a difference that an import can repair. It is displayed as its
 /// remedy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,14 +29,20 @@ pub(crate) enum Unrepaired {
     PublicBucket,
     /// The source has changed during each pass over the bucket.
     ChangingSource,
+    /// A client of kvfs has changed a key while the import was writing it.
+    ChangingTarget,
 }
 
 impl Unrepaired {
-    pub fn of(options: &Options, would_expose: bool) -> Self {
+    /// Returns the reason. `has_raced_here` says whether a condition of the previous pass has
+    /// failed in kvfs.
+    pub fn of(options: &Options, would_expose: bool, has_raced_here: bool) -> Self {
         if options.only_compares {
             Self::Comparing
         } else if would_expose {
             Self::PublicBucket
+        } else if has_raced_here {
+            Self::ChangingTarget
         } else {
             Self::ChangingSource
         }
@@ -49,6 +59,9 @@ impl Display for Unrepaired {
                 "the bucket may be public in kvfs, so first follow the line about its policy"
             }
             Self::ChangingSource => "stop the writes to the source, and run the import again",
+            Self::ChangingTarget => {
+                "stop the writes to this bucket in kvfs and in the source, and run the import again"
+            }
         })
     }
 }
@@ -144,16 +157,17 @@ mod tests {
     #[test]
     fn only_a_comparison_advises_to_drop_compare() {
         let cases = [
-            (true, false, Unrepaired::Comparing),
-            (false, true, Unrepaired::PublicBucket),
-            (false, false, Unrepaired::ChangingSource),
+            (true, false, false, Unrepaired::Comparing),
+            (false, true, false, Unrepaired::PublicBucket),
+            (false, false, false, Unrepaired::ChangingSource),
+            (false, false, true, Unrepaired::ChangingTarget),
         ];
-        for (only_compares, would_expose, expected) in cases {
+        for (only_compares, would_expose, has_raced_here, expected) in cases {
             let options = Options {
                 only_compares,
                 ..Options::default()
             };
-            let reason = Unrepaired::of(&options, would_expose);
+            let reason = Unrepaired::of(&options, would_expose, has_raced_here);
             assert_eq!(reason, expected);
             assert_eq!(reason.to_string().contains("--compare"), only_compares);
         }

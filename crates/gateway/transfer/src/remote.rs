@@ -10,9 +10,10 @@ mod credentials;
 mod plain;
 mod request;
 mod space;
+mod targets;
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -35,6 +36,7 @@ pub use credentials::Credentials;
 pub use plain::Ranged;
 pub use request::Request;
 pub use space::Space;
+pub use targets::connector_to_target;
 
 use crate::error::{Result, TransferError};
 use bandwidth::Throttle;
@@ -121,10 +123,14 @@ struct Shared {
     accepts_outdated: AtomicBool,
     /// Whether the store has refused a list with the parameter `metadata`.
     has_plain_lists: AtomicBool,
+    /// How far the store's clock is ahead of this machine's, by the `Date` of its last list.
+    ahead_ms: AtomicI64,
     space: Space,
     throttle: OnceLock<Throttle>,
     shortcut: OnceLock<Arc<dyn Shortcut>>,
     dialect: OnceLock<Dialect>,
+    /// The id of the store that reads this one as the source of a move.
+    reader: OnceLock<HeaderValue>,
 }
 
 impl Remote {
@@ -169,10 +175,12 @@ impl Remote {
             is_own_store: AtomicBool::new(false),
             accepts_outdated: AtomicBool::new(false),
             has_plain_lists: AtomicBool::new(false),
+            ahead_ms: AtomicI64::new(0),
             space,
             throttle: OnceLock::new(),
             shortcut: OnceLock::new(),
             dialect: OnceLock::new(),
+            reader: OnceLock::new(),
             clock,
             entropy,
             attempts,
@@ -192,6 +200,12 @@ impl Remote {
     /// Sets the dialect for this client and its clones.
     pub fn with_dialect(self, dialect: Dialect) -> Self {
         self.0.dialect.get_or_init(|| dialect);
+        self
+    }
+
+    /// Makes this client and its clones send [`api::moving::HEADER_READER`] with each request.
+    pub(crate) fn with_reader(self, cluster_id: HeaderValue) -> Self {
+        self.0.reader.get_or_init(|| cluster_id);
         self
     }
 
@@ -244,6 +258,17 @@ impl Remote {
             .await?
             .access_key_id
             .clone())
+    }
+
+    /// Returns the access key as `ID:SECRET`, unless it is temporary.
+    pub async fn permanent_key(&self) -> Result<Option<String>> {
+        let key = self.0.settings.credentials.get().await?;
+        let has_token = key
+            .session_token
+            .as_ref()
+            .is_some_and(|token| !token.is_empty());
+        let is_permanent = !has_token && key.expires_in.is_none();
+        Ok(is_permanent.then(|| format!("{}:{}", key.access_key_id, key.secret_access_key)))
     }
 
     /// Returns the body of a GET for `/BUCKET/KEY`, which must be short. It also serves for paths
@@ -308,6 +333,18 @@ impl Remote {
     /// Returns the wall clock of this machine, in milliseconds.
     pub(crate) fn now_ms(&self) -> u64 {
         self.0.clock.wall_ms()
+    }
+
+    /// Records the store's time in a response that has just arrived, in Unix seconds.
+    pub(crate) fn note_date(&self, date: i64) {
+        let date_ms = date.saturating_mul(1000);
+        let ahead_ms = date_ms.saturating_sub_unsigned(self.now_ms());
+        self.0.ahead_ms.store(ahead_ms, Ordering::Relaxed);
+    }
+
+    /// Converts a time in a list of the store to the clock of this machine, to about a second.
+    pub(crate) fn local_ms(&self, listed_ms: i64) -> i64 {
+        listed_ms.saturating_sub(self.0.ahead_ms.load(Ordering::Relaxed))
     }
 
     /// Calls `attempt` until it succeeds, fails for good, or has failed too often.
@@ -486,8 +523,7 @@ impl Remote {
             ..request.clone()
         });
         let request = renamed.as_ref().unwrap_or(request);
-        let known = self.0.places.lock().get(request.bucket).cloned();
-        let place = known.unwrap_or_else(|| Place::first(settings, request.bucket));
+        let place = self.place_of(request.bucket);
         let mut download = self.send_to(&place, request, payload).await?;
         self.0
             .places
@@ -513,6 +549,18 @@ impl Remote {
         }
     }
 
+    /// Sends a request without a body once, and returns the response whatever its status. It
+    /// follows no redirect.
+    pub(crate) async fn probe(&self, request: &Request<'_>) -> Result<Download> {
+        let place = self.place_of(request.bucket);
+        self.send_to(&place, request, Payload::EMPTY).await
+    }
+
+    fn place_of(&self, bucket: &str) -> Place {
+        let known = self.0.places.lock().get(bucket).cloned();
+        known.unwrap_or_else(|| Place::first(&self.0.settings, bucket))
+    }
+
     async fn send_to(
         &self,
         place: &Place,
@@ -526,6 +574,9 @@ impl Remote {
                 api::headers::ACCEPT_OUTDATED,
                 HeaderValue::from_static("true"),
             );
+        }
+        if let Some(reader) = self.0.reader.get() {
+            headers.insert(api::moving::HEADER_READER, reader.clone());
         }
         let timeout = match payload {
             Payload::Bytes(_) => self.0.settings.timeout + request.work_time,

@@ -3,6 +3,7 @@
 
 use std::fmt::Display;
 
+use domain::change::moving::Adoption;
 use platform::sync::Mutex;
 use serde::Serialize;
 
@@ -16,10 +17,20 @@ const MAX_MESSAGES: usize = 1000;
 pub struct Report {
     /// The name of the bucket.
     pub bucket: String,
-    /// Versions that were copied.
+    /// Versions that were copied, with or without their bytes.
     pub copied: u64,
-    /// The total size of the copied versions, in bytes.
+    /// The bytes that were copied with them.
     pub copied_bytes: u64,
+    /// Those of the copied versions whose bytes a lazy import has left in the source.
+    pub remote: u64,
+    /// The total size of these versions, in bytes.
+    pub remote_bytes: u64,
+    /// All versions whose bytes the store has yet to fetch from the source. They are no difference.
+    pub only_at_source: u64,
+    /// After a lazy import, an estimate of how long the last run and the comparison will take, in
+    /// milliseconds. It does not include the copies of the last changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pause_ms: Option<u64>,
     /// Tags, retentions and legal holds that were changed to those of the source.
     pub updated: u64,
     /// Copies that were deleted.
@@ -52,6 +63,15 @@ pub struct Report {
     /// copy.
     #[serde(skip)]
     pub(crate) has_raced: bool,
+    /// Whether such a client has written to the target.
+    #[serde(skip)]
+    pub(crate) has_raced_here: bool,
+    /// The versions of one key that the move of the bucket has yet to record, with their copies.
+    #[serde(skip)]
+    pub(crate) adoptions: Vec<Adoption>,
+    /// The number of copies that the move cannot record, because they are from another address.
+    #[serde(skip)]
+    pub(crate) from_other_address: u64,
     /// The number of copies whose modification time should equal that of their original, but
     /// differs.
     #[serde(skip)]
@@ -77,6 +97,11 @@ impl Report {
         self.failure.is_none() && self.differences() == 0
     }
 
+    /// Returns whether the transfer has ended early because the target has no space left.
+    pub fn has_filled_target(&self) -> bool {
+        matches!(self.failure, Some(TransferError::NoSpace))
+    }
+
     pub(crate) fn has_changed(&self) -> bool {
         self.copied + self.updated + self.deleted > 0
     }
@@ -97,6 +122,8 @@ impl Report {
     pub fn add_work(&mut self, other: &Self) {
         self.copied += other.copied;
         self.copied_bytes += other.copied_bytes;
+        self.remote += other.remote;
+        self.remote_bytes += other.remote_bytes;
         self.updated += other.updated;
         self.deleted += other.deleted;
         other
@@ -115,7 +142,10 @@ impl Report {
         self.different += other.different;
         self.skipped += other.skipped;
         self.with_other_time += other.with_other_time;
+        self.only_at_source += other.only_at_source;
+        self.from_other_address += other.from_other_address;
         self.has_raced |= other.has_raced;
+        self.has_raced_here |= other.has_raced_here;
         other
             .problems
             .iter()

@@ -126,7 +126,10 @@ pub(crate) async fn begin(
         Err(error) if error.is_one_of(&[ErrorCode::AccessDenied]) => {}
         found => drop(found?),
     }
-    let status = match versioning(&transfer.source, bucket).await {
+    let status = versioning(&transfer.source, bucket).await;
+    job.learn_move().await?;
+    job.check_move(&status)?;
+    let status = match status {
         _ if job.skips(Skipped::Versions) => String::new(),
         Err(error) if !error.is_transient() => {
             report.differ(format!(
@@ -168,6 +171,7 @@ pub(crate) async fn begin(
     if job.earlier_versioning == "Enabled" {
         job.versioning = ().into();
     }
+    job.begin_move().await?;
     job.protect(report).await?;
     job.has_lock = job.carry_lock(report).await?;
     job.would_expose = job.check_exposure(report).await?;
@@ -230,7 +234,7 @@ impl Job {
     }
 
     fn keeps_settings(&self) -> bool {
-        self.scope == Scope::Shared || self.skips(Skipped::Settings)
+        self.scope == Scope::Shared || self.skips(Skipped::Settings) || self.moving.is_moved_in
     }
 
     fn replaces_settings(&self) -> bool {
@@ -272,6 +276,10 @@ impl Job {
             // A store without policies cannot say what is meant to be public.
             Err(error) if error.is_unsupported() => return Ok(false),
             Ok(Some(theirs)) if is_public(&theirs) => return Ok(false),
+            // Its owner may have published the bucket since its move, and cannot use --overwrite.
+            _ if self.moving.is_moved_in => {
+                "the bucket may be public in kvfs but not in the source; make it private in kvfs"
+            }
             _ if is_public_here.is_none() => {
                 "the bucket may be public in kvfs; give the access key for kvfs the permission \
                  s3:GetBucketPolicyStatus"
@@ -332,6 +340,13 @@ impl Job {
     /// Copies the settings that are applied after the objects. `status` is the versioning in the
     /// source.
     pub(crate) async fn finish(&self, status: &str, report: &mut Report) -> Result<()> {
+        if self.moving.is_moved_in {
+            // The bucket keeps its settings, so undo what the copy of a version has needed.
+            if self.earlier_versioning == "Suspended" && self.versioning.initialized() {
+                self.set_versioning("Suspended").await?;
+            }
+            return Ok(());
+        }
         if self.skips(Skipped::Settings) {
             return Ok(());
         }
@@ -519,7 +534,7 @@ fn is_public(policy: &[u8]) -> bool {
 }
 
 /// Returns the document in the response for a setting. `None` if the bucket has none.
-fn document(response: Result<Bytes>) -> Result<Option<Bytes>> {
+pub(crate) fn document(response: Result<Bytes>) -> Result<Option<Bytes>> {
     match response {
         Err(error) if error.is_not_found() && !error.is_one_of(&[ErrorCode::NoSuchBucket]) => {
             Ok(None)

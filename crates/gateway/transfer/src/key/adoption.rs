@@ -1,10 +1,12 @@
-//! Recognizes earlier copies in the target by their content.
+//! Recognizes earlier copies in the target by their content, and names the copies that the move of
+//! the bucket has yet to record.
 //!
 //! An import gives each copy a *mark*, which names the version in the source that it was made from.
 //! A copy without a mark would be taken for the work of a client.
 
 use std::collections::HashMap;
 
+use domain::change::moving::Adoption;
 use s3_wire::attributes::SourceMark;
 
 use super::KeyWork;
@@ -15,7 +17,10 @@ impl KeyWork<'_> {
     /// Marks the versions in the target that have no mark, but have the content of a version in the
     /// source. Earlier releases of kvfs imported without marks.
     pub(super) async fn adopt(&mut self) -> Result<()> {
-        if self.here.iter().all(|version| version.mark.is_some()) {
+        // After a move, a version without a mark beside recorded originals is a client's.
+        let is_settled =
+            self.job.moving.is_moved_in && self.source.iter().all(Version::is_recorded);
+        if is_settled || self.here.iter().all(|version| version.mark.is_some()) {
             return Ok(());
         }
         let places = self
@@ -80,5 +85,26 @@ impl KeyWork<'_> {
             next = place + 1;
         }
         Ok(())
+    }
+
+    /// Adds those versions of the source to the report that have a copy, and that the move of the
+    /// bucket has not recorded. A copy that this pass makes is seen by the next one.
+    pub(super) fn record_originals(&mut self, pairs: &[(Version, Version)]) {
+        let job = self.job;
+        if !job.moving.records_originals {
+            return;
+        }
+        for (version, copy) in pairs.iter().filter(|pair| !pair.0.is_recorded()) {
+            // The record lets the store delete the original, so the copy must be of this source.
+            if copy.origin != job.origin {
+                self.report.from_other_address += 1;
+                continue;
+            }
+            self.report.adoptions.push(Adoption {
+                version: version.to_source(self.key, job.has_versions),
+                copy_id: copy.id.parse().ok().filter(|_| job.has_versions),
+                copy_etag: copy.etag.clone(),
+            });
+        }
     }
 }

@@ -28,6 +28,9 @@ impl Job {
     pub(super) async fn protect(&mut self, report: &mut Report) -> Result<()> {
         let ours = self.setting_here(ENCRYPTION).await?;
         self.encryption = Encryption::of_bucket(&ours);
+        if self.moving.is_moved_in {
+            return Ok(());
+        }
         match self.ignore_acls().await {
             Err(error) if !error.is_transient() => report.leave_behind(format!(
                 "{}: unlike in the source, an ACL can publish its objects until you set \

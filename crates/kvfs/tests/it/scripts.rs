@@ -116,6 +116,7 @@ const WITH_ONE_SERVER: &[&str] = &[
     "common_runtime.py",
     "encryption.py",
     "identities.py",
+    "import_lazy.py",
     "import_mock.py",
     "import_protections.py",
     "import_speed.py",

@@ -60,6 +60,16 @@ impl OtherStore {
             .await
     }
 
+    /// Returns the file of `--ca`.
+    pub fn ca(&self) -> Option<&Path> {
+        self.ca.as_deref()
+    }
+
+    /// Returns whether `--virtual-host` was given.
+    pub fn names_bucket_in_host(&self) -> bool {
+        self.virtual_host
+    }
+
     /// Returns a client for the store that has a backup. It signs with `key` if one is given.
     pub async fn backup_target(
         &self,

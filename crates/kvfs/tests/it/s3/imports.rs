@@ -44,6 +44,11 @@ fn import_keeps_up_with_rclone_timed_soak() {
 }
 
 #[test]
+fn import_is_lazy_and_stops_when_full() {
+    scenario::run(&[BOTO3], scripts::python("import_lazy.py"));
+}
+
+#[test]
 fn copy_is_as_private_and_encrypted_as_its_source() {
     scenario::run(&[BOTO3], scripts::python("import_protections.py"));
 }

@@ -1,34 +1,39 @@
 //! `kvfs import`: copies buckets from another S3 store. The crate `transfer` does the work.
 
+mod estimate;
+mod free_source;
 mod from_kvfs;
+mod lazy;
+mod outcome;
 mod progress;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use bootstrap::text::variable;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use client::Endpoint;
-use domain::plural::{counted, counted_as};
+use domain::plural::counted;
 use minio::blocker::Skips;
-use minio::extras::{Extras, FOR_EVERYONE, Source, USERS};
+use minio::extras::{Extras, FOR_EVERYONE, Source};
 use minio::volume::{Scan, Volume};
 use tokio::task::JoinSet;
 use transfer::remote::Remote;
-use transfer::{Options, Report, SkipSyntax, Skipped, Transfer};
+use transfer::{Amount, Options, Report, SkipSyntax, Skipped, Transfer, originals};
 
 use self::from_kvfs::OtherKvfs;
+use self::lazy::SourceTargets;
+use self::outcome::{ensure_equal, show};
 use crate::confirmation::{Ask, Loss};
-use crate::errors::{DifferentCopies, WrongUsage};
+use crate::errors::WrongUsage;
+use crate::output::Output;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
-use crate::output::{Output, human};
 use crate::remotes::{OtherStore, own_store};
 use crate::session::{Session, StoreAmbiguity};
 
@@ -55,6 +60,8 @@ Examples:
   kvfs import --from http://minio:9000 --delete s3://       the last run, after writes have stopped
   kvfs import --from http://minio:9000 --compare s3://      show all differences
   kvfs import --from-dir /mnt/minio s3://                   the volume of a MinIO that is stopped
+  kvfs import --from http://minio:9000 --lazy s3://         names first, and the bytes afterwards
+  kvfs import --from http://minio:9000 --free-source s3://  delete there what is safely here
 
 The import copies versions, delete markers, metadata, tags, object locks, checksums and the \
 settings of buckets. From MinIO, it also copies quotas, and users if you import all buckets \
@@ -87,12 +94,20 @@ pub struct Import {
     /// Delete imported versions that are gone from the other store.
     #[arg(long, conflicts_with = "compare")]
     delete: bool,
-    /// Let --delete remove more than half of a bucket without asking.
+    /// Let --delete remove more than half of a bucket, or --free-source begin, without asking.
     #[arg(short, long)]
     yes: bool,
     /// Replace objects, tags, locks and settings that clients have changed in kvfs.
     #[arg(long, conflicts_with = "compare")]
     overwrite: bool,
+    /// Create all versions without their bytes, which the servers then fetch in the background.
+    /// Clients can use kvfs at once. The servers store the access key of the other store.
+    #[arg(long, conflicts_with = "from_dir")]
+    lazy: bool,
+    /// After --lazy, let the servers delete in the other store what is safely in kvfs. This ends
+    /// the way back, so the command shows its plan and asks.
+    #[arg(long, conflicts_with_all = ["from_dir", "lazy", "compare", "delete", "overwrite"])]
+    free_source: bool,
     /// Give each copy the time of its original. Lifecycle rules then count from that time.
     #[arg(long)]
     keep_times: bool,
@@ -108,6 +123,39 @@ pub struct Import {
 fn skipped() -> impl TypedValueParser<Value = Skipped> {
     let names = PossibleValuesParser::new(Skipped::NAMES.map(|entry| entry.0));
     names.try_map(|name| Skipped::named(&name).ok_or("unknown"))
+}
+
+/// What an import has found out before its first change.
+struct Prepared {
+    /// The stores, and the options that all buckets share.
+    transfer: Transfer,
+    skips: Skips,
+    /// The buckets, each with the prefix of its keys.
+    buckets: Vec<(String, String)>,
+    /// The buckets whose source the store may free, and which therefore keep their settings.
+    moved_in: BTreeSet<String>,
+    /// The buckets whose deletions could not be counted, and in which nothing may be deleted.
+    uncounted: BTreeSet<String>,
+    /// For a lazy import, the targets through which the servers read the source.
+    targets: Option<SourceTargets>,
+    /// All versions in the source, if they were counted.
+    total: Option<Amount>,
+}
+
+impl Prepared {
+    fn bucket_names(&self) -> Vec<&str> {
+        Vec::from_iter(self.buckets.iter().map(|bucket| bucket.0.as_str()))
+    }
+
+    /// Returns the transfer with the options of one bucket.
+    fn transfer_of(&self, bucket: &str) -> Transfer {
+        let mut transfer = self.transfer.clone();
+        transfer.options.skipped = self.skips.of_bucket(bucket);
+        transfer.options.deletes &= !self.uncounted.contains(bucket);
+        let targets = self.targets.as_ref();
+        transfer.options.lazy_source = targets.map(|targets| targets.name_for(bucket).into());
+        transfer
+    }
 }
 
 impl Import {
@@ -133,10 +181,29 @@ impl Import {
                 skip_syntax: SkipSyntax::Flags,
                 is_from_files: volume.is_some(),
                 is_alone: false,
+                lazy_source: None,
             },
             tally: Arc::default(),
         };
         let buckets = self.buckets(&transfer.source).await?;
+        if self.free_source {
+            return self.free(session, transfer, &buckets).await;
+        }
+        let mut prepared = Prepared {
+            moved_in: self.moved_in(&transfer.target, &buckets).await?,
+            transfer,
+            skips,
+            buckets,
+            uncounted: BTreeSet::new(),
+            targets: None,
+            total: None,
+        };
+        if self.lazy && !self.compare {
+            let source = &prepared.transfer.source;
+            let names = prepared.bucket_names();
+            let targets = SourceTargets::choose(session, source, &self.other, &names).await?;
+            prepared.targets = Some(targets);
+        }
         if self.delete || self.overwrite {
             let sources = self.sources.join(", ");
             let what = format!(
@@ -146,31 +213,112 @@ impl Import {
         }
 
         let is_text = session.output == Output::Text;
-        let imports_all_buckets = self.sources.iter().any(|url| url == "s3://");
         let progress = Progress::of_text().delayed();
         if let Some(volume) = volume.clone() {
-            let only = (!imports_all_buckets).then(|| buckets.clone());
+            let only = (!self.imports_all_buckets()).then(|| prepared.buckets.clone());
             scan(volume, only, is_text.then_some(&progress)).await?;
         }
-        let uncounted = self
-            .confirm_deletions(session, &transfer, &buckets, &skips, &progress)
+        if self.checks_space(&prepared) {
+            prepared.total = estimate::check_import(session, &prepared, &progress).await?;
+        }
+        prepared.uncounted = self
+            .confirm_deletions(session, &prepared, &progress)
             .await?;
-        let extras = extras(session, &transfer, volume, &skips).await?;
-        let bucket_names: Vec<&str> = buckets.iter().map(|bucket| bucket.0.as_str()).collect();
+        if let Some(targets) = &prepared.targets {
+            targets.store(session).await?;
+        }
+
+        let extras = extras(session, &prepared.transfer, volume, &prepared.skips).await?;
+        let reports = self.copy_all(session, &prepared, extras, progress).await?;
+        if is_text && let Some(line) = estimate::pause(&reports) {
+            writeln!(session.out, "{line}")?;
+        }
+        session.show(&reports, |_, _| Ok(()))?;
+        ensure_equal(&reports)
+    }
+
+    fn imports_all_buckets(&self) -> bool {
+        self.sources.iter().any(|url| url == "s3://")
+    }
+
+    /// Returns whether the import first lists both sides, to find out whether its versions fit.
+    fn checks_space(&self, prepared: &Prepared) -> bool {
+        // Applications wait for the last run, which copies little and can free space.
+        let is_last_run = self.delete || self.overwrite;
+        let targets = prepared.targets.as_ref();
+        !self.compare && (!is_last_run || targets.is_some_and(SourceTargets::begins_a_move))
+    }
+
+    /// Lets the servers delete at the source of whole buckets.
+    async fn free(
+        &self,
+        session: &Session<'_>,
+        mut transfer: Transfer,
+        buckets: &[(String, String)],
+    ) -> Result<()> {
+        let mut names = BTreeSet::new();
+        for (bucket, prefix) in buckets {
+            ensure!(
+                prefix.is_empty(),
+                WrongUsage(format!(
+                    "--free-source applies to whole buckets, so write s3://{bucket}"
+                ))
+            );
+            names.insert(bucket.as_str());
+        }
+        // The plan must cover everything in the source, whatever the imports have left out.
+        transfer.options.skipped.clear();
+        free_source::run(session, &transfer, &Vec::from_iter(names), self.yes).await
+    }
+
+    /// Returns the buckets that have moved in. Fails if this import would undo such a move.
+    async fn moved_in(
+        &self,
+        target: &Remote,
+        buckets: &[(String, String)],
+    ) -> Result<BTreeSet<String>> {
+        let mut moved_in = BTreeSet::new();
+        for (bucket, _) in buckets {
+            if originals::is_moved_in(target, bucket).await? {
+                let refusal = originals::undoes_move(bucket);
+                ensure!(
+                    !self.delete && !self.overwrite,
+                    WrongUsage(format!("{refusal}. Nothing was changed"))
+                );
+                moved_in.insert(bucket.clone());
+            }
+        }
+        Ok(moved_in)
+    }
+
+    /// Copies the users and the buckets, and prints each report as text if that is the output.
+    async fn copy_all(
+        &self,
+        session: &mut Session<'_>,
+        prepared: &Prepared,
+        extras: Option<Extras>,
+        progress: Progress,
+    ) -> Result<Vec<Report>> {
+        let transfer = &prepared.transfer;
+        let bucket_names = prepared.bucket_names();
+        let is_text = session.output == Output::Text;
+        let has_users = self.imports_all_buckets() && prepared.moved_in.is_empty();
         if let Some(extras) = &extras {
-            warn(extras, &transfer.source, &bucket_names, imports_all_buckets).await;
+            warn(extras, &transfer.source, &bucket_names, has_users).await;
+            if !has_users && !self.compare && !prepared.skips.words.contains(&Skipped::Users) {
+                eprintln!("note: {}", without_users(&prepared.moved_in));
+            }
         }
         let kvfs = match &extras {
             Some(_) => None,
             None => OtherKvfs::detect(&transfer.source).await,
         };
-        let mut reports = Vec::new();
         // Copy the server-wide settings first, because the notification rules of buckets need their
         // webhooks.
         let of_server = match (&extras, &kvfs) {
-            (Some(extras), _) if imports_all_buckets => extras.of_server().await,
-            (_, Some(kvfs)) if imports_all_buckets => {
-                Some(kvfs.of_store(&bucket_names, &skips.words).await)
+            (Some(extras), _) if has_users => extras.of_server().await,
+            (_, Some(kvfs)) if has_users => {
+                Some(kvfs.of_store(&bucket_names, &prepared.skips.words).await)
             }
             _ => None,
         };
@@ -178,19 +326,22 @@ impl Import {
         // Dropping the set aborts its task.
         let mut estimating = JoinSet::new();
         if is_text {
-            estimating.spawn(progress::run(
-                transfer.clone(),
-                buckets.clone(),
-                progress.clone(),
-            ));
+            let work = progress::Work {
+                transfer: transfer.clone(),
+                buckets: prepared.buckets.clone(),
+                total: prepared.total,
+                copies_bytes: prepared.targets.is_none(),
+            };
+            estimating.spawn(progress::run(work, progress.clone()));
         }
-        for (bucket, prefix) in &buckets {
-            let mut transfer = transfer.clone();
-            transfer.options.skipped = skips.of_bucket(bucket);
-            transfer.options.deletes &= !uncounted.contains(bucket);
-            let mut report = copy(&transfer, extras.as_ref(), bucket, prefix).await;
+        let mut reports = Vec::new();
+        let mut is_full = false;
+        for (bucket, prefix) in &prepared.buckets {
+            let transfer = prepared.transfer_of(bucket);
+            let has_settings = prefix.is_empty() && !prepared.moved_in.contains(bucket);
+            let mut report = copy(&transfer, extras.as_ref(), bucket, prefix, has_settings).await;
             if let Some(kvfs) = &kvfs
-                && prefix.is_empty()
+                && has_settings
                 && report.failure.is_none()
             {
                 kvfs.of_bucket(&mut report, &transfer.options.skipped).await;
@@ -198,21 +349,26 @@ impl Import {
             if is_text {
                 progress.suspend(|| show(session.out, &report, self.compare))?;
             }
+            is_full = report.has_filled_target();
             reports.push(report);
+            if is_full {
+                break;
+            }
         }
         estimating.shutdown().await;
         drop(progress);
-        if imports_all_buckets {
-            let surplus = transfer::surplus_buckets(&transfer, &bucket_names).await?;
-            for report in surplus.into_iter().chain(of_server) {
-                if is_text {
-                    show(session.out, &report, self.compare)?;
-                }
-                reports.push(report);
-            }
+
+        let mut surplus = Vec::new();
+        if self.imports_all_buckets() && !is_full {
+            surplus = transfer::surplus_buckets(transfer, &bucket_names).await?;
         }
-        session.show(&reports, |_, _| Ok(()))?;
-        ensure_equal(&reports)
+        for report in surplus.into_iter().chain(of_server) {
+            if is_text {
+                show(session.out, &report, self.compare)?;
+            }
+            reports.push(report);
+        }
+        Ok(reports)
     }
 
     /// Fails unless the user agrees to each deletion of more than half of a bucket. Returns the
@@ -220,21 +376,18 @@ impl Import {
     async fn confirm_deletions(
         &self,
         session: &Session<'_>,
-        transfer: &Transfer,
-        buckets: &[(String, String)],
-        skips: &Skips,
+        prepared: &Prepared,
         progress: &Progress,
     ) -> Result<BTreeSet<String>> {
         let mut prefixes = BTreeMap::<&str, Vec<&str>>::new();
-        for (bucket, prefix) in buckets.iter().filter(|_| self.delete && !self.yes) {
+        for (bucket, prefix) in prepared.buckets.iter().filter(|_| self.delete && !self.yes) {
             prefixes.entry(bucket).or_default().push(prefix);
         }
 
         let mut amounts = Vec::new();
         let mut uncounted = BTreeSet::new();
         for (bucket, prefixes) in prefixes {
-            let mut transfer = transfer.clone();
-            transfer.options.skipped = skips.of_bucket(bucket);
+            let transfer = prepared.transfer_of(bucket);
             match transfer::mass_deletion(&transfer, bucket, &prefixes).await {
                 Ok(found) => amounts.extend(found.map(|found| {
                     let total = counted(found.total, "version");
@@ -325,20 +478,6 @@ fn loss(session: &Session<'_>, what: String) -> Result<Loss> {
     Ok(loss)
 }
 
-/// Fails unless both sides are equal.
-fn ensure_equal(reports: &[Report]) -> Result<()> {
-    let mut failures = reports
-        .iter()
-        .filter_map(|report| Some((&report.bucket, report.failure.clone()?)));
-    if let Some((bucket, error)) = failures.next() {
-        return Err(anyhow!(error).context(format!("bucket {bucket}")));
-    }
-    if reports.iter().all(Report::is_equal) {
-        return Ok(());
-    }
-    Err(DifferentCopies(reports.iter().map(Report::differences).sum()).into())
-}
-
 /// Scans MinIO's drives, and fails if something on them cannot be copied.
 async fn scan(
     volume: Arc<Volume>,
@@ -410,98 +549,38 @@ async fn warn(extras: &Extras, source: &Remote, buckets: &[&str], has_users: boo
     }
 }
 
-/// Copies the keys below a prefix. For a whole bucket, it also copies the MinIO settings in
+/// Returns the reason why an import from MinIO leaves out the users.
+fn without_users(moved_in: &BTreeSet<String>) -> String {
+    match moved_in.first() {
+        Some(bucket) => format!(
+            "users, groups and policies are not copied, because the bucket {bucket} has moved to \
+             kvfs, where they may have been changed since"
+        ),
+        None => "users, groups and policies are not copied, because they can have access to any \
+                 bucket; an import of all buckets (s3://) copies them"
+            .into(),
+    }
+}
+
+/// Copies the keys below a prefix. With `has_settings`, it also copies the MinIO settings in
 /// `extras`.
-async fn copy(transfer: &Transfer, extras: Option<&Extras>, bucket: &str, prefix: &str) -> Report {
+async fn copy(
+    transfer: &Transfer,
+    extras: Option<&Extras>,
+    bucket: &str,
+    prefix: &str,
+    has_settings: bool,
+) -> Report {
     let objects = Box::pin(async {
         match extras.map(|extras| &extras.source) {
             Some(Source::Volume(volume)) => volume.transfer(transfer, bucket, prefix).await,
             _ => transfer::transfer(transfer, bucket, prefix).await,
         }
     });
-    let Some(extras) = extras.filter(|_| prefix.is_empty()) else {
+    let Some(extras) = extras.filter(|_| has_settings) else {
         return objects.await;
     };
     let mut report = extras.without_quota(bucket, objects).await;
     extras.of_bucket(&mut report).await;
     report
-}
-
-fn show(out: &mut dyn Write, report: &Report, only_compares: bool) -> std::io::Result<()> {
-    for (label, lines) in [
-        ("not copied", &report.problems),
-        ("check this", &report.differences),
-        ("left behind", &report.not_carried),
-        ("replaced", &report.replaced),
-    ] {
-        lines
-            .iter()
-            .try_for_each(|line| writeln!(out, "{label}: {}", OneLine(line)))?;
-    }
-    writeln!(out, "{}", summary(report, only_compares))
-}
-
-/// Returns the line with the counts of a report. A comparison copies nothing, so its line does not
-/// mention copies.
-fn summary(report: &Report, only_compares: bool) -> String {
-    if report.bucket == USERS {
-        let equal = counted_as(report.equal, "is", "are");
-        let counts = if only_compares {
-            format!("{equal} equal in both stores")
-        } else {
-            let deleted = counted_as(report.deleted, "was", "were");
-            format!("copied {}, {equal} equal, {deleted} deleted", report.copied)
-        };
-        return format!("users, groups and policies: {counts}");
-    }
-
-    let mut line = format!("{}: ", OneLine(&report.bucket));
-    if !only_compares {
-        let copied = counted(report.copied, "version");
-        line += &format!("copied {copied} ({}), ", human(report.copied_bytes));
-    }
-    line += &counted_as(report.equal, "key is", "keys are");
-    line += " equal in both stores";
-    #[rustfmt::skip]
-    let counts = [
-        (report.updated,    "tag or lock was",      "tags or locks were",     "updated"),
-        (report.deleted,    "version was",          "versions were",          "deleted from kvfs"),
-        (report.skipped,    "archived version was", "archived versions were", "skipped"),
-        (report.newer_here, "key was",              "keys were",              "changed in kvfs"),
-        (report.missing,    "version is",           "versions are",           "missing in kvfs"),
-        (report.surplus,    "version is",           "versions are",     "gone from the source"),
-        (report.different,  "other difference was", "other differences were", "found"),
-    ];
-    for (count, singular, plural, what) in counts {
-        if count > 0 {
-            line += &format!(", {} {what}", counted_as(count, singular, plural));
-        }
-    }
-    if report.failure.is_some() {
-        line += "; ended early";
-    }
-    line
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn summary_says_which_store_was_changed() {
-        let mut report = Report::new("photos");
-        report.equal = 3;
-        assert_eq!(
-            summary(&report, true),
-            "photos: 3 keys are equal in both stores"
-        );
-
-        report.copied = 1;
-        report.deleted = 1;
-        assert_eq!(
-            summary(&report, false),
-            "photos: copied 1 version (0 B), 3 keys are equal in both stores, 1 version was \
-             deleted from kvfs"
-        );
-    }
 }

@@ -1,7 +1,7 @@
 //! Estimates the progress of an import.
 //!
 //! An import sees only one page of keys at a time. So a second listing of the source counts all
-//! keys.
+//! keys, unless the check of the free space has counted them.
 
 use std::time::{Duration, Instant};
 
@@ -21,15 +21,30 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// copy. This is a guess.
 const VERSION_BYTES: u64 = 128 << 10;
 
-/// Shows the progress for these buckets and prefixes, until it is aborted.
-pub async fn run(transfer: Transfer, buckets: Vec<(String, String)>, progress: Progress) {
-    let total = Mutex::new(None);
+/// The work of an import.
+pub struct Work {
+    pub transfer: Transfer,
+    /// The buckets, each with the prefix of its keys.
+    pub buckets: Vec<(String, String)>,
+    /// All versions in the source, if they were counted.
+    pub total: Option<Amount>,
+    /// Whether the sizes of the versions matter, which they do not for a lazy import.
+    pub copies_bytes: bool,
+}
+
+/// Shows the progress, until it is aborted.
+pub async fn run(work: Work, progress: Progress) {
+    let transfer = &work.transfer;
+    let total = Mutex::new(work.total);
     let count = async {
+        if work.total.is_some() {
+            return;
+        }
         tokio::time::sleep(COUNT_AFTER).await;
         let mut sum = Amount::default();
-        for (bucket, prefix) in &buckets {
+        for (bucket, prefix) in &work.buckets {
             // Count a bucket that cannot be listed as empty. The import itself reports that error.
-            let found = transfer::count(&transfer, bucket, prefix)
+            let found = transfer::count(transfer, bucket, prefix)
                 .await
                 .unwrap_or_default();
             sum.versions += found.versions;
@@ -37,13 +52,23 @@ pub async fn run(transfer: Transfer, buckets: Vec<(String, String)>, progress: P
         }
         *total.lock() = Some(sum);
     };
+    let relevant = |amount: Amount| Amount {
+        bytes: if work.copies_bytes { amount.bytes } else { 0 },
+        ..amount
+    };
     let show = async {
         let begun = Instant::now();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let moved = *transfer.tally.moved.lock();
-            let passed = *transfer.tally.passed.lock();
-            progress.show(progress_line(moved, passed, *total.lock(), begun.elapsed()));
+            let moved = relevant(*transfer.tally.moved.lock());
+            let passed = relevant(*transfer.tally.passed.lock());
+            let known: Option<Amount> = *total.lock();
+            progress.show(progress_line(
+                moved,
+                passed,
+                known.map(relevant),
+                begun.elapsed(),
+            ));
         }
     };
     tokio::join!(count, show);
@@ -59,6 +84,9 @@ fn progress_line(
     let seconds = elapsed.as_secs_f64().max(0.001);
     let rate = human((moved.bytes as f64 / seconds) as u64);
     let Some(total) = total else {
+        if bytes == 0 {
+            return format!("{versions} versions");
+        }
         return format!("{versions} versions, {}, {rate}/s", human(bytes));
     };
     let work = |amount: Amount| amount.bytes + amount.versions * VERSION_BYTES;
@@ -77,6 +105,9 @@ fn progress_line(
         ),
     };
     let (all, size) = (total.versions.max(versions), human(total.bytes.max(bytes)));
+    if total.bytes == 0 {
+        return format!("{versions} of {all} versions, {left}");
+    }
     format!(
         "{versions} of {all} versions, {} of {size}, {rate}/s, {left}",
         human(bytes)

@@ -25,7 +25,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use client::{Connector, Endpoint, ExternalConnector};
+use client::{Connector, Endpoint};
 use domain::feed::ChangeKind;
 use domain::feed::replication::{FailureQuery, RuleState, RuleStep};
 use domain::feed::sites::Difference;
@@ -34,7 +34,7 @@ use domain::version::{ListRequest, VersionId};
 use domain::{BucketName, ObjectKey};
 use futures_util::future::BoxFuture;
 use iam::Identities;
-use iam::targets::{CA_OPTION, Site};
+use iam::targets::Site;
 use platform::sync::Mutex;
 use platform::{Clock, Entropy};
 use s3::model::Bucket;
@@ -45,7 +45,7 @@ use s3::store::{LocalVersion, Store, TargetClient};
 use s3_wire::error::{Code, S3Error};
 use s3_wire::settings::replication::Rule;
 use transfer::copier::Job;
-use transfer::remote::{Bandwidths, Credentials, Remote, Settings};
+use transfer::remote::{Bandwidths, Credentials, Remote, Settings, connector_to_target};
 use transfer::{Options, Result, Transfer, TransferError, stamp};
 
 use self::worker::Worker;
@@ -246,14 +246,7 @@ impl Replicator {
 
     /// Returns the connector for a target, which may have CAs of its own.
     fn connector(&self, endpoint: &Endpoint, ca: Option<&str>) -> Result<Arc<dyn Connector>> {
-        if let Some(simulated) = &self.to_sites {
-            return Ok(simulated.clone());
-        }
-        // This reads the files of the certificate authorities, so it must run as blocking work.
-        let connector = platform::workers::blocking(|| {
-            ExternalConnector::to_target(endpoint, ca, self.ca.as_deref())
-        })?;
-        Ok(Arc::new(connector.with_ca_option(CA_OPTION)))
+        connector_to_target(endpoint, ca, self.ca.as_deref(), self.to_sites.as_ref())
     }
 
     /// Creates the clients for a bucket and its target.

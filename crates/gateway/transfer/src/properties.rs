@@ -13,8 +13,8 @@ use crate::error::Result;
 use crate::remote::Request;
 
 const MODE: &str = "x-amz-object-lock-mode";
-const UNTIL: &str = "x-amz-object-lock-retain-until-date";
-const HOLD: &str = "x-amz-object-lock-legal-hold";
+pub(crate) const UNTIL: &str = "x-amz-object-lock-retain-until-date";
+pub(crate) const HOLD: &str = "x-amz-object-lock-legal-hold";
 
 /// The header that lets a request remove a retention in the mode `GOVERNANCE`.
 pub(crate) const BYPASS: &str = "x-amz-bypass-governance-retention";

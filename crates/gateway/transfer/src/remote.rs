@@ -25,6 +25,7 @@ use client::{Connector, Download, Endpoint, ErrorCode, HttpError, Payload, S3, T
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, TryStreamExt};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use iam::targets::SiteAddress;
 use platform::retry::{Backoff, retry, retry_after_s};
 use platform::sync::Mutex;
 use platform::{Clock, Entropy};
@@ -241,6 +242,13 @@ impl Remote {
     /// Returns what is known about the free space of the store.
     pub fn space(&self) -> &Space {
         &self.0.space
+    }
+
+    /// Returns whether the URL of a target, such as `s3+http://minio:9000`, has this address.
+    pub fn has_address_of(&self, target_url: &str) -> bool {
+        let address = SiteAddress::parse(target_url);
+        let endpoint = address.and_then(|address| Endpoint::parse(&address.endpoint));
+        endpoint.as_ref() == Some(&self.0.settings.endpoint)
     }
 
     /// Returns whether the store is Amazon S3.

@@ -1,6 +1,9 @@
 //! The targets of a store: the webhooks and message brokers that buckets send events to, and the
 //! other stores (*sites*) or single buckets that they are replicated to. Only the operator changes
 //! this list, so no client can make a gateway call an address of its choice.
+//!
+//! The *source* of a [move](domain::moving) is a site that no account may use. Gateways only read
+//! and delete objects there, and no rule of a bucket can send anything with its access key.
 
 use admin_api::buckets::history::{NewTarget, SiteRule, Target, TargetCheck, TargetKind};
 use api::broker::{Broker, BrokerAddress};
@@ -142,9 +145,31 @@ impl Directory {
 
     /// Returns whether the store has any replication target.
     pub fn has_sites(&self) -> bool {
-        self.targets
-            .values()
-            .any(|entry| entry.0.target.kind() == TargetKind::Bucket)
+        let mut targets = self.targets.values().map(|entry| &entry.0.target);
+        targets.any(|target| target.kind() == TargetKind::Bucket && !target.is_source())
+    }
+
+    /// Returns whether a target is the source of a move.
+    pub fn is_source(&self, name: &str) -> bool {
+        let found = self.targets.get(name);
+        found.is_some_and(|entry| entry.0.target.is_source())
+    }
+
+    /// Returns the URL of the source of a move and the access to it, or why it cannot be used.
+    pub fn source(&self, name: &str) -> std::result::Result<(String, Site), String> {
+        let found = self.targets.get(name);
+        let Some((stored, secret)) = found.filter(|entry| entry.0.target.is_source()) else {
+            return Err(format!(
+                "the target {name} is missing: add it with \
+                 `kvfs target add {name} s3+http://HOST:PORT --key-file FILE`"
+            ));
+        };
+        let token = token_of(stored, secret.as_deref())?;
+        let site = Site {
+            ca: stored.ca.clone(),
+            ..Site::parse(&stored.target.url, token.as_deref())?
+        };
+        Ok((stored.target.url.clone(), site))
     }
 
     /// Returns the address of a replication target.
@@ -245,16 +270,22 @@ impl Directory {
                 shown(name)
             ));
         };
-        let token = secret
-            .as_deref()
-            .map(|secret| String::from_utf8_lossy(secret).into_owned());
-        if stored.has_token && token.is_none() {
-            return Err(format!(
-                "the token of the target {name} cannot be decrypted: add it again"
-            ));
-        }
-        Ok((&stored.target, token))
+        Ok((&stored.target, token_of(stored, secret.as_deref())?))
     }
+}
+
+/// Returns the token of a target, whose decrypted `secret` it is.
+fn token_of(
+    stored: &StoredTarget,
+    secret: Option<&[u8]>,
+) -> std::result::Result<Option<String>, String> {
+    if stored.has_token && secret.is_none() {
+        let name = &stored.target.name;
+        return Err(format!(
+            "the token of the target {name} cannot be decrypted: add it again"
+        ));
+    }
+    Ok(secret.map(|secret| String::from_utf8_lossy(secret).into_owned()))
 }
 
 /// Returns all targets.
@@ -312,7 +343,7 @@ pub async fn put(store: &dyn Identities, new: &NewTarget) -> Result<Vec<Target>>
             )));
         }
         let stored = StoredTarget {
-            target: new.target.clone(),
+            target: replacement(old.map(|old| &old.0.target), &new.target).map_err(invalid)?,
             has_token: new.token.is_some(),
             site_rule: old.and_then(|old| old.0.site_rule),
             ca: directory.ca_after(new),
@@ -337,6 +368,21 @@ pub async fn put(store: &dyn Identities, new: &NewTarget) -> Result<Vec<Target>>
     })
     .await?;
     list(store).await
+}
+
+/// Returns the target that is stored if `new` replaces `old`. A source stays a source, because its
+/// access key was never meant for buckets. No other target becomes one, because rules may name it.
+fn replacement(old: Option<&Target>, new: &Target) -> std::result::Result<Target, String> {
+    let mut target = new.clone();
+    match old {
+        Some(old) if old.is_source() => target.accounts.clear(),
+        Some(_) if new.is_source() => return Err(expected_accounts()),
+        _ => {}
+    }
+    if target.is_source() {
+        check_source(&target)?;
+    }
+    Ok(target)
 }
 
 /// Adds or changes the rule for all buckets of a target, or removes it with `None`.
@@ -365,10 +411,15 @@ pub async fn set_site_rule(
     .await
 }
 
-/// Fails unless a target exists, and is a whole site.
+/// Fails unless a target exists, and is a whole site to which buckets can be replicated.
 pub fn check_whole_site(directory: &Directory, name: &str) -> Result<()> {
     if !directory.targets.contains_key(name) {
         return Err(missing("target", name));
+    }
+    if directory.is_source(name) {
+        return Err(invalid(format!(
+            "The target {name} is the source of a move, so no bucket can be replicated to it."
+        )));
     }
     if directory.is_whole_site(name) {
         return Ok(());
@@ -466,13 +517,31 @@ fn check_address(target: &Target, token: Option<&str>) -> std::result::Result<()
     }
 }
 
+fn check_source(target: &Target) -> std::result::Result<(), String> {
+    if SiteAddress::parse(&target.url).is_none_or(|address| address.bucket.is_some()) {
+        Err(
+            "A target without accounts is the source of a move, which needs a URL without a \
+             bucket, such as s3+http://minio:9000."
+                .into(),
+        )
+    } else if target.bandwidth.is_some() {
+        Err("The source of a move cannot have a bandwidth limit.".into())
+    } else {
+        Ok(())
+    }
+}
+
+fn expected_accounts() -> String {
+    format!("Name 1 to {MAX_ACCOUNTS} accounts, or * for all.")
+}
+
 fn check(NewTarget { target, token, ca }: &NewTarget) -> std::result::Result<(), String> {
     if !is_key_name(&target.name) {
         return Err("The name of a target has 1 to 64 letters, digits, '.', '_' or '-'.".into());
     }
     check_address(target, token.as_deref())?;
-    if !(1..=MAX_ACCOUNTS).contains(&target.accounts.len()) {
-        Err(format!("Name 1 to {MAX_ACCOUNTS} accounts, or * for all."))
+    if !target.is_source() && !(1..=MAX_ACCOUNTS).contains(&target.accounts.len()) {
+        Err(expected_accounts())
     } else if target.bandwidth.is_some() && target.kind().gets_events() {
         Err("Only a replication target can have a bandwidth limit.".into())
     } else if target.bandwidth.is_some_and(|rate| rate < MIN_BANDWIDTH) {
@@ -482,5 +551,57 @@ fn check(NewTarget { target, token, ca }: &NewTarget) -> std::result::Result<(),
         check_ca(target, pem)
     } else {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SITE: &str = "s3+http://minio:9000";
+
+    fn target(url: &str, accounts: &[&str]) -> Target {
+        Target {
+            name: "old".into(),
+            url: url.into(),
+            accounts: accounts.iter().map(ToString::to_string).collect(),
+            bandwidth: None,
+        }
+    }
+
+    #[test]
+    fn a_source_and_a_replication_target_never_replace_each_other() {
+        let source = target(SITE, &[]);
+        let site = target(SITE, &["*"]);
+        let bucket = target("s3+http://minio:9000/photos", &["*"]);
+        assert_eq!(replacement(None, &source), Ok(source.clone()));
+        assert_eq!(replacement(Some(&source), &site), Ok(source.clone()));
+        assert_eq!(replacement(Some(&site), &bucket), Ok(bucket.clone()));
+        assert!(replacement(Some(&site), &source).is_err());
+        assert!(replacement(Some(&source), &bucket).is_err());
+    }
+
+    #[test]
+    fn only_a_move_gets_the_key_of_a_source() {
+        let with = |target: Target| {
+            let stored = StoredTarget {
+                target,
+                has_token: true,
+                site_rule: None,
+                ca: None,
+            };
+            let path = rows::path("", "target", "old");
+            let row = rows::row(path, &stored, Some(b"id:secret".to_vec()));
+            Directory::default().with((0, 1), vec![row])
+        };
+
+        let directory = with(target(SITE, &[]));
+        let (url, site) = directory.source("old").unwrap();
+        assert_eq!((url.as_str(), site.secret.as_str()), (SITE, "secret"));
+        assert!(directory.site("old", "admin").is_err());
+        assert!(check_whole_site(&directory, "old").is_err());
+        assert!(!directory.has_sites());
+
+        assert!(with(target(SITE, &["*"])).source("old").is_err());
     }
 }

@@ -11,6 +11,8 @@ use bootstrap::admin_router::ErrorResponse;
 use client::HttpAdmin;
 use futures_util::future::join_all;
 use iam::oidc::Providers;
+use moving::SourceClients;
+use objects::Objects;
 use s3::service::{AdminCaller, S3Service};
 use s3_wire::error::S3Error;
 use serde::de::DeserializeOwned;
@@ -30,6 +32,9 @@ type UrlOfBucket = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
 #[expect(missing_docs)]
 pub struct Context {
     pub s3_service: S3Service,
+    pub objects: Objects,
+    /// The clients for the stores that buckets move from.
+    pub sources: Arc<SourceClients>,
     pub providers: Arc<Providers>,
     /// Tests the address and the login of a new broker.
     pub publisher: Arc<dyn Publisher>,

@@ -13,6 +13,7 @@ use iam::operators::accounts;
 use iam::targets;
 
 use crate::context::{Call, Outcome, failed};
+use crate::moves;
 
 /// Returns the buckets whose ACL or policy grants access to a user name. `kvfs keys create` lists
 /// them in a warning, because a new user with that name inherits these grants. The ACLs of single
@@ -66,7 +67,12 @@ pub async fn list_targets(call: Call, _: Nothing, _: Nothing) -> Outcome<Vec<Tar
     Ok(all)
 }
 
-pub async fn put_target(call: Call, origin: SecretOrigin, new: NewTarget) -> Outcome<Vec<Target>> {
+pub async fn put_target(
+    call: Call,
+    origin: SecretOrigin,
+    mut new: NewTarget,
+) -> Outcome<Vec<Target>> {
+    moves::keep_source(&call, &mut new.target).await?;
     let store = &*call.s3_service.store;
     if !origin.imported {
         targets::check_new_token(store, &new)
@@ -83,20 +89,25 @@ pub async fn put_target(call: Call, origin: SecretOrigin, new: NewTarget) -> Out
 pub async fn check_target(
     call: Call,
     options: TargetCheckOptions,
-    new: NewTarget,
+    mut new: NewTarget,
 ) -> Outcome<TargetCheck> {
+    let served = moves::keep_source(&call, &mut new.target).await?;
     let store = &*call.s3_service.store;
     targets::check_new_token(store, &new)
         .await
         .map_err(failed)?;
     let mut check = targets::compare(store, &new).await.map_err(failed)?;
-    if options.contact {
+    if options.contact && new.target.is_source() {
+        let bucket = served.first().map(|state| &state.bucket);
+        check.problem = call.sources.test(&new, bucket).await;
+    } else if options.contact {
         check.problem = store.test_target(&new, &*call.publisher).await;
     }
     Ok(check)
 }
 
 pub async fn remove_target(call: Call, which: WhichTarget, _: Nothing) -> Outcome<Vec<Target>> {
+    moves::check_source_is_unused(&call, &which.name).await?;
     let store = &call.s3_service.store;
     store
         .check_target_is_unused(&which.name)

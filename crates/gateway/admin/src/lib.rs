@@ -20,6 +20,7 @@ mod doctor;
 mod identities;
 mod keys;
 mod local;
+mod moves;
 mod named_keys;
 mod requests;
 mod rewrites;
@@ -68,6 +69,8 @@ pub fn router(context: Context, token: &Secret) -> (Vec<&'static str>, Router) {
         .serve(&endpoints::SITE_RULES, sites::list_rules)
         .serve(&endpoints::PUT_SITE_RULE, sites::put_rule)
         .serve(&endpoints::REMOVE_SITE_RULE, sites::remove_rule)
+        .serve(&endpoints::MOVES, moves::list)
+        .serve(&endpoints::FREE_SOURCE, moves::free_source)
         .serve(&endpoints::CALLER, keys::caller)
         .serve(&endpoints::ALL_KEYS, keys::list)
         .serve(&endpoints::SWITCH_USER_KEY, keys::switch)

@@ -24,6 +24,7 @@ use edge::{Auth, Counts, Edge, UrlKeys};
 use iam::ADMIN;
 use iam::oidc::sign_on::ConsoleSignOn;
 use iam::oidc::{OwnToken, Providers};
+use moving::{Network, SourceClients};
 use objects::Objects;
 use platform::workers::blocking;
 use s3::service::S3Service;
@@ -60,6 +61,7 @@ pub struct Gateway<'a> {
     objects: &'a Objects,
     auth: Auth,
     pub buckets: Arc<Store>,
+    sources: Arc<SourceClients>,
     audit: Option<audit::Audit>,
     providers: Arc<Providers>,
     publisher: Arc<dyn Publisher>,
@@ -168,6 +170,7 @@ impl<'a> Gateway<'a> {
             settings,
             objects,
             auth,
+            sources: source_clients(platform, settings, objects, &buckets),
             buckets,
             audit,
             providers,
@@ -264,6 +267,8 @@ impl<'a> Gateway<'a> {
 
         let settings = self.settings.clone();
         let context = admin::Context {
+            objects: self.objects.clone(),
+            sources: self.sources.clone(),
             providers: self.providers.clone(),
             publisher: self.publisher.clone(),
             named_keys: named_keys.clone(),
@@ -305,7 +310,7 @@ impl<'a> Gateway<'a> {
         }
     }
 
-    /// Begins to serve objects, and to apply lifecycle and replication rules.
+    /// Begins to serve objects, to apply lifecycle and replication rules, and to work on moves.
     pub fn serve(&self) {
         let store = Arc::downgrade(&self.buckets);
         let rules = Store::apply_rules(store, self.settings.day, self.audit.clone());
@@ -324,6 +329,10 @@ impl<'a> Gateway<'a> {
             replicator.run_without_rules()
         };
         self.process.loops.spawn("replication", replication);
+        if self.settings.writes_go_to.is_none() {
+            let moves = moving::run(self.objects.clone(), self.sources.clone());
+            self.process.loops.spawn("moves", moves);
+        }
         self.deferred_native.set(self.native.clone());
         self.deferred_s3.set(self.s3.clone());
     }
@@ -345,6 +354,22 @@ impl<'a> Gateway<'a> {
             clock: self.platform.clock.clone(),
         }
     }
+}
+
+/// Lets `objects` read from the sources of moves, and returns their clients.
+fn source_clients(
+    platform: &Platform,
+    settings: &GatewayConfig,
+    objects: &Objects,
+    buckets: &Arc<Store>,
+) -> Arc<SourceClients> {
+    let network = Network {
+        clock: platform.clock.clone(),
+        entropy: platform.entropy.clone(),
+        to_sites: platform.to_sites.clone(),
+        ca: settings.webhook_ca.clone(),
+    };
+    SourceClients::register(buckets, objects, network)
 }
 
 /// Refuses changes while the store is below the minimum level, because a separate gateway opens its

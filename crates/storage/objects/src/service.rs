@@ -698,7 +698,7 @@ impl Objects {
     }
 
     /// Returns the storage class of new objects: the preferred one, if it exists.
-    pub(crate) fn class(&self) -> ClassId {
+    pub fn class(&self) -> ClassId {
         let preferred = self.inner.settings.prefer.as_deref();
         preferred
             .and_then(|class| self.inner.view.get().class(class))

@@ -1,0 +1,333 @@
+//! Fetches one *remote body*: reads its *original* from the source, verifies the bytes, and stores
+//! them.
+//!
+//! If the source's ETag or checksum confirms the bytes, one read is enough. Otherwise two reads
+//! must agree. The first of them is only hashed, because an upload cannot pause for a second read.
+//!
+//! A body with parts is stored part by part, each with its digest, so that any gateway can continue
+//! it. Readers see these *staged* parts only once all of them are verified and joined.
+
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+
+use domain::LogPosition;
+use domain::change::Outcome;
+use domain::change::moving::MoveStep;
+use domain::moving::{RemoteBody, SourceError};
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use objects::{FetchPart, ObjectError};
+use transfer::source::{Digest, Digester, Proof, Reading, Source};
+
+use crate::failure::{Failure, Result};
+use crate::gateway::Gateway;
+use crate::stalls::Work;
+
+/// Maximum number of parts of one body that are fetched at the same time. An import has four.
+const PARTS_AT_ONCE: usize = 8;
+
+/// The fetch of one body.
+pub(crate) struct Fetch {
+    pub gateway: Arc<Gateway>,
+    pub body: RemoteBody,
+    /// The gateway's lease when it read the description of the body.
+    pub lease: LogPosition,
+    /// Whether this gateway is the worker of the move, and so may exceed its share of the space.
+    pub is_worker: bool,
+    /// Whether the gateway has claimed the body.
+    pub is_claimed: bool,
+}
+
+/// What the end of a fetch means for the next ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ended {
+    Stored,
+    /// This body was not stored, for a reason that says nothing about the others.
+    Skipped,
+    /// The source or this store has a fault at which other fetches would fail too.
+    Fault,
+}
+
+/// A part whose bytes are on the disks.
+struct Staged {
+    part: FetchPart,
+    /// The id of the part's own body.
+    id: LogPosition,
+    digest: Digest,
+}
+
+impl Fetch {
+    /// Fetches the body, and records the result for the status.
+    pub fn run(mut self) -> BoxFuture<'static, Ended> {
+        Box::pin(async move {
+            let Err(failure) = self.fetch().await else {
+                self.gateway.note(&self.body.bucket, Work::Fetch, None);
+                return Ended::Stored;
+            };
+            self.give_up(&failure).await;
+            if self.concerns_others(&failure).await {
+                Ended::Fault
+            } else {
+                Ended::Skipped
+            }
+        })
+    }
+
+    async fn fetch(&mut self) -> Result<()> {
+        let source = self.gateway.clients.get(&self.body.source).await?;
+        if self.body.has_parts {
+            self.fetch_in_parts(&source).await
+        } else {
+            self.fetch_whole(&source).await
+        }
+    }
+
+    async fn fetch_whole(&self, source: &Source) -> Result<()> {
+        let original = &self.body.version;
+        let size = original.size;
+        let bytes = self.gateway.stored_bytes(&self.body.bucket, size)?;
+        let _space = self.gateway.take_space(bytes, self.is_worker).await?;
+        let _stream = self.gateway.take_stream().await;
+
+        let mut reading = self.read(source, 0..size).await?;
+        let proof = Proof::of(&original.etag, reading.headers(), 1);
+        if proof != Proof::Nothing {
+            let is_confirmed = |digest: Digest| proof.confirms(&[(digest, size)]);
+            let completed = self.complete(reading, proof.digester(), Box::new(is_confirmed));
+            match completed.await {
+                Err(Failure::Source(SourceError::Corrupt)) => {}
+                result => return result,
+            }
+            reading = self.read(source, 0..size).await?;
+        }
+
+        let first = reading.digest(Proof::Nothing.digester()).await?;
+        let reading = self.read(source, 0..size).await?;
+        let digester = first.digester();
+        let agrees = move |second: Digest| second.agrees_with(&first);
+        self.complete(reading, digester, Box::new(agrees)).await?;
+        if proof != Proof::Nothing {
+            tracing::warn!(bucket = %self.body.bucket, key = ?original.key,
+                "a fetched object did not match its ETag or checksum; two further reads agreed");
+        }
+        Ok(())
+    }
+
+    /// Stores all bytes of the body, if `accept` agrees to their digest.
+    async fn complete<'a>(
+        &'a self,
+        reading: Reading,
+        digester: Digester,
+        accept: Box<dyn FnOnce(Digest) -> bool + Send + 'a>,
+    ) -> Result<()> {
+        self.check_lease()?;
+        let bytes = reading.checked(digester, accept);
+        let objects = &self.gateway.objects;
+        Ok(objects.complete_remote(&self.body, bytes).await?)
+    }
+
+    async fn fetch_in_parts(&mut self, source: &Source) -> Result<()> {
+        let gateway = self.gateway.clone();
+        let parts = gateway.objects.fetch_parts(&self.body).await?;
+        if parts.is_empty() {
+            return Err(Failure::Outdated);
+        }
+        let original = &self.body.version;
+        let headers = source.describe(self.body.bucket.as_str(), original).await?;
+        let proof = Proof::of(&original.etag, &headers, parts.len());
+
+        let mut staged = Vec::with_capacity(parts.len());
+        let mut missing = Vec::new();
+        for mut part in parts {
+            match part.staged.take() {
+                Some(earlier) => staged.push(Staged {
+                    part,
+                    id: earlier.body,
+                    digest: Digest::from_text(&earlier.digest),
+                }),
+                None => missing.push(part),
+            }
+        }
+
+        // Take the space for all parts at once. Otherwise the parts of several bodies could fill
+        // the drives, and none of their originals could ever be freed.
+        let length: u64 = missing.iter().map(length_of).sum();
+        let bytes = gateway.stored_bytes(&self.body.bucket, length)?;
+        let _space = gateway.take_space(bytes, self.is_worker).await?;
+
+        // A fetch without a claim tests whether a fault has ended. One part is enough for that, and
+        // the rest can take hours, in which no other gateway should repeat it.
+        if !self.is_claimed
+            && let Some(part) = missing.pop()
+        {
+            staged.push(self.stage(source, part, proof.digester(), None).await?);
+            self.claim().await?;
+        }
+
+        let this = &*self;
+        let proof = &proof;
+        let stage = move |part: FetchPart| this.stage(source, part, proof.digester(), None);
+        let staging = stream::iter(missing).map(stage);
+        let more: Vec<Staged> = staging
+            .buffer_unordered(PARTS_AT_ONCE)
+            .try_collect()
+            .await?;
+        staged.extend(more);
+        staged.sort_by_key(|staged| staged.part.index);
+        this.join(source, staged, proof).await
+    }
+
+    /// Verifies all parts, and makes the body consist of them.
+    async fn join(&self, source: &Source, mut staged: Vec<Staged>, proof: &Proof) -> Result<()> {
+        let digest = |staged: &Staged| (staged.digest.clone(), length_of(&staged.part));
+        let digests = Vec::from_iter(staged.iter().map(digest));
+        if !proof.confirms(&digests) {
+            let confirm = move |staged: Staged| self.read_again(source, staged);
+            let confirming = stream::iter(staged).map(confirm);
+            staged = confirming.buffered(PARTS_AT_ONCE).try_collect().await?;
+        }
+
+        self.check_lease()?;
+        let step = MoveStep::JoinParts {
+            body: self.body.id,
+            parts: staged.iter().map(|staged| staged.id).collect(),
+        };
+        self.gateway.commit(&self.body.bucket, step).await.map(drop)
+    }
+
+    /// Returns a part whose stored bytes agree with another read.
+    fn read_again<'a>(
+        &'a self,
+        source: &'a Source,
+        staged: Staged,
+    ) -> BoxFuture<'a, Result<Staged>> {
+        Box::pin(async move {
+            let stream = self.gateway.take_stream().await;
+            let reading = self.read(source, staged.part.range.clone()).await?;
+            let second = reading.digest(staged.digest.digester()).await?;
+            drop(stream);
+            if second.agrees_with(&staged.digest) {
+                return Ok(staged);
+            }
+
+            // Either read may be the damaged one. A third read replaces the first, if it agrees
+            // with the second.
+            let digester = second.digester();
+            self.stage(source, staged.part, digester, Some(second))
+                .await
+        })
+    }
+
+    /// Stores a part. With `expected`, it fails unless the bytes have that digest.
+    fn stage<'a>(
+        &'a self,
+        source: &'a Source,
+        part: FetchPart,
+        digester: Digester,
+        expected: Option<Digest>,
+    ) -> BoxFuture<'a, Result<Staged>> {
+        Box::pin(async move {
+            let gateway = &self.gateway;
+            let _stream = gateway.take_stream().await;
+            // Clients may have taken the space since the fetch of this body began.
+            let bytes = gateway.stored_bytes(&self.body.bucket, length_of(&part))?;
+            let usable_bytes = gateway.budget.lock().usable_bytes();
+            if bytes > usable_bytes {
+                return Err(Failure::NoSpace);
+            }
+
+            let reading = self.read(source, part.range.clone()).await?;
+            self.check_lease()?;
+            let found = OnceLock::<Digest>::new();
+            let accept = |digest: Digest| {
+                let is_expected = |expected: &Digest| expected.agrees_with(&digest);
+                expected.as_ref().is_none_or(is_expected) && found.set(digest).is_ok()
+            };
+            let text = || found.get().map(Digest::to_string).unwrap_or_default();
+            let frames = reading.checked(digester, Box::new(accept));
+            let objects = &gateway.objects;
+            let staging = objects.stage_remote_part(&self.body, &part, frames, Box::new(text));
+            let id = staging.await?;
+
+            gateway.note(&self.body.bucket, Work::Fetch, None);
+            let digest = found.get().cloned();
+            let digest = digest.expect("the last frame of a part follows its digest");
+            Ok(Staged { part, id, digest })
+        })
+    }
+
+    async fn read(&self, source: &Source, range: Range<u64>) -> Result<Reading> {
+        let bucket = self.body.bucket.as_str();
+        Ok(source.read(bucket, &self.body.version, range).await?)
+    }
+
+    /// Fails if the gateway has another lease by now. The metadata may then have been restored, and
+    /// the id of the body may name another content.
+    fn check_lease(&self) -> Result<()> {
+        if self.gateway.objects.lease() == Some(self.lease) {
+            Ok(())
+        } else {
+            Err(Failure::Outdated)
+        }
+    }
+
+    async fn claim(&mut self) -> Result<()> {
+        let ids = vec![self.body.id];
+        let step = MoveStep::Claim(ids.clone());
+        let outcome = self.gateway.commit(&self.body.bucket, step).await?;
+        self.is_claimed = matches!(outcome, Outcome::Claimed(claimed) if claimed == ids);
+        if self.is_claimed {
+            Ok(())
+        } else {
+            Err(Failure::Outdated)
+        }
+    }
+
+    /// Records a failure, and leaves the body to any gateway.
+    async fn give_up(&self, failure: &Failure) {
+        let RemoteBody { id, bucket, .. } = &self.body;
+        let key = &self.body.version.key;
+        tracing::debug!(%bucket, ?key, ?failure, "a fetch has failed, will retry");
+        if let Some(stall) = failure.stall() {
+            self.gateway.note(bucket, Work::Fetch, Some(stall));
+        }
+
+        // If one of these commits fails, this gateway finds the body again in its next pass.
+        if let Failure::Source(SourceError::Lost(loss)) = failure {
+            let step = MoveStep::NoteLoss {
+                body: *id,
+                loss: Some(*loss),
+            };
+            if self.gateway.commit(bucket, step).await.is_ok() {
+                tracing::warn!(%bucket, ?key, ?loss, "the source of a move lacks an object");
+            }
+        }
+        if self.is_claimed {
+            let step = MoveStep::Unclaim(vec![*id]);
+            self.gateway.commit(bucket, step).await.ok();
+        }
+    }
+
+    /// Returns whether other fetches would fail in the same way.
+    async fn concerns_others(&self, failure: &Failure) -> bool {
+        match failure {
+            Failure::Outdated
+            | Failure::NoSpace
+            | Failure::Source(SourceError::Lost(_) | SourceError::Corrupt)
+            | Failure::Store(ObjectError::Key(_)) => false,
+            Failure::Store(_) | Failure::Source(SourceError::OwnAddress) => true,
+            // A working source also fails for single objects, such as archived or damaged ones.
+            Failure::Source(SourceError::Unreachable(_) | SourceError::Refused(_)) => {
+                let Ok(source) = self.gateway.clients.get(&self.body.source).await else {
+                    return true;
+                };
+                let bucket = self.body.bucket.as_str();
+                source.check_bucket(bucket).await.is_err()
+            }
+        }
+    }
+}
+
+fn length_of(part: &FetchPart) -> u64 {
+    part.range.end - part.range.start
+}

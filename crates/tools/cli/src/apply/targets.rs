@@ -50,6 +50,15 @@ impl Targets {
         };
         for (name, wanted) in &file.targets {
             let target = wanted.applied_to(name, targets.stored(name));
+            ensure!(
+                !targets.stored(name).is_some_and(Target::is_source),
+                "the target {name} is the source of a move, which a file cannot change; choose \
+                 another name"
+            );
+            ensure!(
+                !target.is_source(),
+                "the target {name} needs at least one of `accounts`, or * for all"
+            );
             targets.wanted.insert(name.clone(), target);
         }
         Ok(targets)
@@ -76,6 +85,10 @@ impl Targets {
                  register it with `kvfs target add`"
             )
         })?;
+        ensure!(
+            !target.is_source(),
+            "the target {name} is the source of a move, so no rule can use it"
+        );
         ensure!(
             target.kind().gets_events() != is_for_replication,
             "the target {name} is of the wrong kind: `replicate` needs another store, and \

@@ -66,7 +66,9 @@ impl Links {
         let listed = inventory.attempt("the replication targets", listed)?;
         let mut targets = BTreeMap::new();
         for target in listed.unwrap_or_default() {
-            if let Some(address) = address_of_target(&target.url) {
+            if !target.is_source()
+                && let Some(address) = address_of_target(&target.url)
+            {
                 targets.insert(target.name, address);
             }
         }

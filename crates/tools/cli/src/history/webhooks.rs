@@ -1,4 +1,5 @@
-//! `kvfs target`: the webhooks, message brokers and other sites to which buckets can send changes.
+//! `kvfs target`: the webhooks, message brokers and other sites to which buckets can send changes,
+//! and the sources of moves.
 
 pub(crate) mod new_target;
 
@@ -7,13 +8,16 @@ use std::path::PathBuf;
 
 use admin_api::buckets::history::{HistoryChange, NewTarget, Target, TargetKind, WhichTarget};
 use admin_api::endpoints::requests::{Nothing, WhichBucket};
-use admin_api::endpoints::{CHANGE_HISTORY, REMOVE_TARGET, TARGETS};
+use admin_api::endpoints::{CHANGE_HISTORY, MOVES, REMOVE_TARGET, TARGETS};
 use anyhow::{Result, ensure};
 use bootstrap::sizes::{self, InvalidSize};
 use clap::Subcommand;
+use client::HttpAdmin;
 use domain::BucketName;
+use domain::moving::freeing::EndCheck;
 use serde_json::json;
 
+use crate::confirmation::{Ask, Loss};
 use crate::history::describe;
 use crate::output::terminal::OneLine;
 use crate::secrets::{read_access_key, read_given_secret};
@@ -47,7 +51,10 @@ Another kvfs store, at which each bucket goes to the bucket of the same name:
 One bucket of any S3 store:
   kvfs target add photos-b s3+https://b.example.org:9000/photos --key-file key
   kvfs bucket replicate photos --to photos-b
-With the tools of AWS, its Destination is arn:aws:s3:::photos-b.")]
+With the tools of AWS, its Destination is arn:aws:s3:::photos-b.
+
+A new address or key for the source that `kvfs import --lazy` has stored:
+  kvfs target add source s3+http://minio:9000 --key-file key")]
     Add {
         /// Name of the target.
         name: String,
@@ -81,7 +88,8 @@ With the tools of AWS, its Destination is arn:aws:s3:::photos-b.")]
     },
     /// List the targets. `kvfs status -v` shows the changes that wait for them.
     List,
-    /// Remove a target. If a bucket's rules still name it, its events stay queued.
+    /// Remove a target. If a bucket's rules still name it, its events stay queued. Removing the
+    /// source of a move ends that move.
     Remove {
         /// Name of the target.
         name: String,
@@ -145,7 +153,9 @@ impl Webhooks {
             }
             Self::List => gateway()?.fetch(&TARGETS).await?,
             Self::Remove { name } => {
-                gateway()?
+                let admin = gateway()?;
+                confirm_end_of_moves(session, &admin, &name).await?;
+                admin
                     .call(&REMOVE_TARGET, &WhichTarget { name }, &Nothing {})
                     .await?
             }
@@ -170,6 +180,37 @@ fn parse_bandwidth(text: &str) -> Result<Bandwidth, InvalidSize> {
         eprintln!("warning: {warning}");
     }
     sizes::parse_rate(text).map(|rate| Bandwidth(Some(rate)))
+}
+
+/// Warns, and asks on a terminal, if the target is the source of a move and may have objects that
+/// this store lacks.
+async fn confirm_end_of_moves(session: &Session<'_>, admin: &HttpAdmin, name: &str) -> Result<()> {
+    let targets = admin.fetch(&TARGETS).await?;
+    let is_this_source = |target: &Target| target.name == name && target.is_source();
+    if !targets.iter().any(is_this_source) {
+        return Ok(());
+    }
+    let mut moves = admin.fetch(&MOVES).await?;
+    moves.retain(|state| state.source == name);
+    // The store refuses the removal while it has bytes to fetch, and says so.
+    if moves.iter().any(|state| state.remote.count > 0) {
+        return Ok(());
+    }
+
+    moves.retain(|state| !state.end.as_ref().is_some_and(EndCheck::is_complete));
+    let Some(first) = moves.first() else {
+        return Ok(());
+    };
+    let mut loss = Loss::of(format!(
+        "end the moves from {name} before they are complete"
+    ));
+    loss.warnings.push(format!(
+        "kvfs has not confirmed that it has everything that the source has, for example in the \
+         bucket {}. `kvfs status` says what is missing, but only until the target is removed. Keep \
+         the source until you have checked that",
+        first.bucket
+    ));
+    loss.confirm(session, Ask::IfWarned)
 }
 
 async fn skip(session: &mut Session<'_>, name: String, bucket: &str, all: bool) -> Result<()> {
@@ -204,6 +245,10 @@ fn show(out: &mut dyn Write, targets: &[Target]) -> io::Result<()> {
             accounts,
             bandwidth,
         } = target;
+        if target.is_source() {
+            writeln!(out, "{name}  {}  the source of a move", OneLine(url))?;
+            continue;
+        }
         let limit = bandwidth.map(|rate| format!("  at most {}/s", sizes::human(rate)));
         let gets_events = target.kind().gets_events();
         let service = if gets_events { "sqs" } else { "s3" };

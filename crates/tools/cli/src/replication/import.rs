@@ -252,7 +252,7 @@ impl Import {
     /// Lets the servers delete at the source of whole buckets.
     async fn free(
         &self,
-        session: &Session<'_>,
+        session: &mut Session<'_>,
         mut transfer: Transfer,
         buckets: &[(String, String)],
     ) -> Result<()> {

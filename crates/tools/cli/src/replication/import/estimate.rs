@@ -43,9 +43,16 @@ pub(super) struct Sizes {
     small_bytes: u64,
     /// The part that a lock keeps in the source.
     locked_bytes: u64,
+    /// The size of further versions, which are here already and which the source can give back.
+    fetched_bytes: u64,
 }
 
 impl Sizes {
+    /// Adds versions that need no more space here, and that the source can delete.
+    pub(super) fn add_fetched(&mut self, bytes: u64) {
+        self.fetched_bytes = self.fetched_bytes.saturating_add(bytes);
+    }
+
     /// Adds a version.
     pub(super) fn add(&mut self, bytes: u64, is_locked: bool) {
         // A faulty source can list any size.
@@ -295,8 +302,9 @@ impl Fit {
         let of_pool = |disk: &DiskSpace| (disk.pool, disk.other_bytes(disks));
         let pools: BTreeMap<u64, u64> = disks.iter().map(of_pool).collect();
         let other_bytes: u64 = pools.values().sum();
-        let unlocked_bytes = sizes.all_bytes.saturating_sub(sizes.locked_bytes);
-        let unlocked_share = unlocked_bytes as f64 / sizes.all_bytes.max(1) as f64;
+        let source_bytes = sizes.all_bytes.saturating_add(sizes.fetched_bytes);
+        let unlocked_bytes = source_bytes.saturating_sub(sizes.locked_bytes);
+        let unlocked_share = unlocked_bytes as f64 / source_bytes.max(1) as f64;
         let freed_bytes = ((other_bytes as f64 * unlocked_share) as u64)
             .min(other_bytes)
             .min(unlocked_bytes.saturating_mul(MAX_SOURCE_COST));

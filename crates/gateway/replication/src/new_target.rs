@@ -24,8 +24,7 @@ impl Replicator {
         let url = &new_target.target.url;
         self.try_connection(url, ca.as_deref()).await?;
         // Send no request to a webhook, because it may act on any request, whatever its method.
-        // The source of a move need not accept replicas, so the test below does not apply to it.
-        if new_target.target.kind().gets_events() || new_target.target.is_source() {
+        if new_target.target.kind().gets_events() {
             return Ok(());
         }
 

@@ -161,14 +161,6 @@ fn report_totals(job: &Job, report: &mut Report) {
             counted(report.only_at_source, "version")
         ));
     }
-    if report.from_other_address > 0 {
-        report.leave_behind(format!(
-            "{bucket}: the move does not cover {} that an import from another address has copied, \
-             so kvfs will not delete them in the source; compare them with --compare --content, \
-             and delete them there yourself",
-            counted(report.from_other_address, "version")
-        ));
-    }
     if report.with_other_time > 0 {
         report.leave_behind(format!(
             "{bucket}: the times of {} versions: --keep-times changes no earlier copy, and with \

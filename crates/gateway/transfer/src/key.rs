@@ -130,17 +130,20 @@ impl KeyWork<'_> {
     /// write in the same second, with the same bytes but other metadata, would look as if it had
     /// been copied.
     async fn wait_until_unambiguous(&self) {
-        let is_copied = |version: &Version| {
-            let mut marks = self.here.iter().filter_map(|version| version.mark.as_ref());
-            marks.any(|mark| mark.id == version.identity())
-        };
         let newest = self.source.last().filter(|_| self.repairs);
         if let Some(version) = newest
             && let Some(end) = version.ambiguous_until
-            && !is_copied(version)
+            && !self.has_copy(version)
         {
             tokio::time::sleep_until(end).await;
         }
+    }
+
+    /// Returns whether the target has a copy of a version of the source, in any position.
+    fn has_copy(&self, version: &Version) -> bool {
+        let identity = version.identity();
+        let mut marks = self.here.iter().filter_map(|copy| copy.mark.as_ref());
+        marks.any(|mark| mark.id == identity)
     }
 
     /// Flags the copies that were imported from another source as changed, so that they are
@@ -294,13 +297,10 @@ impl KeyWork<'_> {
         let (job, options) = (self.job, &self.job.transfer.options);
         if options.compares_content && !job.is_same_content(self.key, version, copy, false).await? {
             let command = self.delete_command(&copy.id);
-            // A version can only be added as the newest one, so the later versions must be copied
-            // again too.
             let is_newest = self.source.last() == Some(version);
-            let flag = if is_newest { "" } else { " with --delete" };
+            let advice = remedy::for_other_content(&command, version, is_newest, job.moving);
             self.differ(format_args!(
-                "has other bytes, metadata or encryption in kvfs; delete the copy with {command}, \
-                 and import again{flag}"
+                "has other bytes, metadata or encryption in kvfs; {advice}"
             ));
         }
         // After a move, the tags and locks in the target are the valid ones.

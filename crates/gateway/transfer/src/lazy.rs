@@ -37,9 +37,13 @@ impl Job {
         }
 
         let checksum = object_checksum(&found).filter(StoredChecksum::is_valid);
+        let mut parts = self.remote_parts(new, checksum.is_some()).await?;
+        if let Some(whole) = &checksum {
+            drop_repeated_checksum(&mut parts, whole);
+        }
         let content = RemoteContent {
             version: version.to_source(new.key, self.has_versions),
-            parts: self.remote_parts(new, checksum.is_some()).await?,
+            parts,
             checksum,
         };
         let document = to_json(&content);
@@ -81,10 +85,53 @@ impl Job {
     }
 }
 
+/// Removes the checksum of the `whole` object from the parts that cannot have it. A store may send
+/// it in response to any `partNumber`, and clients would then reject the bytes of that part.
+fn drop_repeated_checksum(parts: &mut [SourcePart], whole: &StoredChecksum) {
+    if parts.len() > 1 || whole.is_composite {
+        for part in parts {
+            part.checksum.take_if(|own| own.value == whole.value);
+        }
+    }
+}
+
 /// Returns whether an object is in an archive tier. Its HEAD succeeds, but its bytes can be read
 /// only for some days after a restore, so they cannot wait in the source.
 fn is_archived(headers: &HeaderMap) -> bool {
     let class = text(headers, STORAGE_CLASS);
     matches!(class, Some("GLACIER" | "DEEP_ARCHIVE"))
         || headers.contains_key("x-amz-archive-status")
+}
+
+#[cfg(test)]
+mod tests {
+    use s3_wire::checksum::Algorithm;
+
+    use super::*;
+
+    #[test]
+    fn a_part_does_not_get_the_checksum_of_the_whole_object() {
+        let checksum = |value: &str, is_composite: bool| StoredChecksum {
+            algorithm: Algorithm::Crc32,
+            value: value.into(),
+            is_composite,
+        };
+        #[rustfmt::skip]
+        let cases = [
+            // of the parts  composite  parts that keep theirs
+            ("one two",      false,     2),
+            ("all all",      false,     0),
+            ("all",          false,     1),
+            ("all",          true,      0),
+        ];
+        for (values, is_composite, expected) in cases {
+            let mut parts = Vec::from_iter(values.split(' ').map(|value| SourcePart {
+                size: 1,
+                checksum: Some(checksum(value, false)),
+            }));
+            drop_repeated_checksum(&mut parts, &checksum("all", is_composite));
+            let kept = parts.iter().filter(|part| part.checksum.is_some()).count();
+            assert_eq!(kept, expected, "{values} {is_composite}");
+        }
+    }
 }

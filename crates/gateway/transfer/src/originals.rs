@@ -44,7 +44,7 @@ pub fn undoes_move(bucket: &str) -> TransferError {
     TransferError::Invalid(format!(
         "the bucket {bucket} has moved to kvfs, and --free-source has allowed deletes at its \
          source, so --delete and --overwrite would destroy the only copies of objects; run the \
-         import without them"
+         import without them, or name only the other buckets"
     ))
 }
 

@@ -9,7 +9,8 @@ use client::ErrorCode;
 use http::StatusCode;
 
 use crate::error::TransferError;
-use crate::job::{Options, Skipped};
+use crate::job::{Moving, Options, Skipped};
+use crate::plan::Version;
 use crate::properties::compliance_until;
 
 /// The remedy for a difference that an error has caused. It follows the text of that error.
@@ -103,6 +104,30 @@ pub(crate) fn for_missing_lock(options: &Options) -> String {
     format!("import the whole bucket{without} to enable it, or pass {skip} to import without locks")
 }
 
+/// Returns the remedy for a copy that differs from its `original`. `delete` is the command that
+/// deletes the copy, and `is_newest` says whether the source has no later version of the key.
+pub(crate) fn for_other_content(
+    delete: &str,
+    original: &Version,
+    is_newest: bool,
+    moving: Moving,
+) -> String {
+    // No import would copy the original again, and the store would then delete it too.
+    if moving.is_moved_in {
+        return "download the source's version with an S3 client at once, because kvfs may delete \
+                it there, and upload it to kvfs"
+            .into();
+    }
+    // A version can only be added as the newest one, so the later ones must be copied again too.
+    let import = match (original.is_recorded(), is_newest) {
+        (false, true) => "import again",
+        (false, false) => "import again with --delete",
+        (true, true) => "import only this key again with --overwrite",
+        (true, false) => "import only this key again with --delete --overwrite",
+    };
+    format!("delete the copy with {delete}, and {import}")
+}
+
 /// Returns the remedy for a copy whose delete has failed. `retention` is the mode and the date of
 /// the copy's retention, or empty.
 pub(crate) fn for_failed_delete(retention: &str, now_ms: u64) -> String {
@@ -141,6 +166,8 @@ fn quoted(value: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use domain::moving::freeing::Verdict;
+
     use super::*;
 
     fn refused(status: StatusCode, code: ErrorCode) -> TransferError {
@@ -200,6 +227,24 @@ mod tests {
         assert!(for_missing_lock(&options).starts_with("import the whole bucket to enable it"));
         options.skipped.push(Skipped::Settings);
         assert!(for_missing_lock(&options).contains("bucket without --skip settings to enable"));
+    }
+
+    #[test]
+    fn a_differing_copy_is_deleted_only_if_an_import_can_replace_it() {
+        let advice = |verdict: Option<Verdict>, is_moved_in: bool| {
+            let original = Version {
+                verdict,
+                ..Version::default()
+            };
+            let moving = Moving {
+                is_moved_in,
+                ..Moving::default()
+            };
+            for_other_content("`kvfs rm b/k`", &original, true, moving)
+        };
+        assert!(advice(None, false).ends_with("`kvfs rm b/k`, and import again"));
+        assert!(advice(Some(Verdict::Safe), false).ends_with("with --overwrite"));
+        assert!(!advice(Some(Verdict::Safe), true).contains("kvfs rm"));
     }
 
     #[test]

@@ -69,9 +69,6 @@ pub struct Report {
     /// The versions of one key that the move of the bucket has yet to record, with their copies.
     #[serde(skip)]
     pub(crate) adoptions: Vec<Adoption>,
-    /// The number of copies that the move cannot record, because they are from another address.
-    #[serde(skip)]
-    pub(crate) from_other_address: u64,
     /// The number of copies whose modification time should equal that of their original, but
     /// differs.
     #[serde(skip)]
@@ -143,7 +140,6 @@ impl Report {
         self.skipped += other.skipped;
         self.with_other_time += other.with_other_time;
         self.only_at_source += other.only_at_source;
-        self.from_other_address += other.from_other_address;
         self.has_raced |= other.has_raced;
         self.has_raced_here |= other.has_raced_here;
         other

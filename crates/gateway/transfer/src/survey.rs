@@ -13,7 +13,7 @@ pub struct Surveyed {
     /// Whether the list shows a retention or a legal hold that prevents its delete.
     pub is_locked: bool,
     /// Whether the import would add it to the target. A version that replaces another one does not
-    /// count, and neither does one that is to go on top of a client's work.
+    /// count, and neither does one that is to go on top of a client's work, or to undo a delete.
     pub is_new: bool,
     /// Whether a lazy import has created its copy, and the store has yet to fetch its bytes.
     pub is_unfetched: bool,
@@ -41,10 +41,11 @@ pub async fn survey(
         let newest = key.here.last();
         let grows = newest.is_none_or(|newest| job.has_versions && newest.mark.is_some());
         for (at, version) in key.source.iter().enumerate() {
+            let is_missing = planned.missing.binary_search(&at).is_ok();
             found(Surveyed {
                 bytes: version.bytes,
                 is_locked: version.is_locked(now_ms),
-                is_new: grows && planned.missing.binary_search(&at).is_ok(),
+                is_new: grows && is_missing && !version.is_recorded(),
                 is_unfetched: version.is_unfetched(),
             });
         }

@@ -108,7 +108,6 @@ fn leftovers(state: &MoveState) -> Vec<MoveFault> {
         faults.push(MoveFault::UnknownVersions {
             versions: end.unknown.count,
             keys: end.unknown_keys.clone(),
-            brings_back: state.freeing == Freeing::NotAllowed,
         });
     }
     if !end.other_buckets.is_empty() {

@@ -44,8 +44,7 @@ pub enum MoveFault {
     /// Freeing waits for backups of the metadata, which fail or are switched off.
     NoBackups { are_switched_off: bool },
     /// The source has this many versions that no import has recorded, the first with these keys.
-    /// Until freeing is allowed, an import also copies again what was deleted here.
-    UnknownVersions { versions: u64, keys: Vec<String>, brings_back: bool },
+    UnknownVersions { versions: u64, keys: Vec<String> },
     /// The source has these further buckets with objects.
     OtherBuckets(Vec<String>),
 }

@@ -203,7 +203,7 @@ fn each_fault_of_a_move_has_a_warning_with_its_step() {
         (&[lost],            Code::SourceLacksData, "--delete --overwrite s3://photos`"),
         (&[lost, freeing],   Code::SourceLacksData, remove),
         (&[lost, held],      Code::SourceLacksData, "restore later metadata"),
-        (&[expiring],        Code::SourceExpires,   "disable that rule"),
+        (&[expiring],        Code::SourceExpires,   "--skip lifecycle"),
         (&[restored],        Code::FreeingStopped,  "never allow that in a drill"),
         (&[halted],          Code::FreeingStopped,  free),
         (&[checked, halted], Code::FreeingStopped,  "stop whatever writes"),

@@ -53,6 +53,12 @@ pub(super) async fn explain(
         return Ok(with_delete_command(&sentence_start, &name, &local));
     }
 
+    if content.is_remote() {
+        return Ok(format!(
+            "version {id} is only at the source of a move, so see `kvfs status`: {error}"
+        ));
+    }
+
     // The state of the content only serves to improve the explanation. If it cannot be read, report
     // the original error.
     Ok(match content.state().await {

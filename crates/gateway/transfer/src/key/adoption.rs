@@ -88,18 +88,14 @@ impl KeyWork<'_> {
     }
 
     /// Adds those versions of the source to the report that have a copy, and that the move of the
-    /// bucket has not recorded. A copy that this pass makes is seen by the next one.
+    /// bucket has not recorded. A copy that this pass makes is seen by the next one. An earlier
+    /// import may have used another address of the source, so the origin of a copy does not matter.
     pub(super) fn record_originals(&mut self, pairs: &[(Version, Version)]) {
         let job = self.job;
         if !job.moving.records_originals {
             return;
         }
         for (version, copy) in pairs.iter().filter(|pair| !pair.0.is_recorded()) {
-            // The record lets the store delete the original, so the copy must be of this source.
-            if copy.origin != job.origin {
-                self.report.from_other_address += 1;
-                continue;
-            }
             self.report.adoptions.push(Adoption {
                 version: version.to_source(self.key, job.has_versions),
                 copy_id: copy.id.parse().ok().filter(|_| job.has_versions),

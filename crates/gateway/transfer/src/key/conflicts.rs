@@ -1,6 +1,7 @@
 //! Decides whether the missing versions of a key may go on top of a client's work in the target.
 //!
-//! A copy hides the client's version, or replaces it. So that needs `--overwrite`.
+//! A copy hides the client's version, or replaces it. So that needs `--overwrite`. The same holds
+//! for a version whose copy was deleted, if the move of the bucket has a record of that copy.
 //!
 //! A store can add a version only as the newest one. In a bucket with versions, an earlier version
 //! of the source would therefore become current, although the client has written a later one. Not
@@ -20,6 +21,10 @@ const UNCERTAIN_MS: i64 = 3000;
 /// Maximum number of commands in one message.
 const MAX_COMMANDS: usize = 5;
 
+/// The reason that is reported for a recorded version whose copy is gone.
+const REMOVED_HERE: &str = "its copy was deleted or replaced in kvfs; leave it like that if the \
+    applications use kvfs, and otherwise pass --overwrite to copy it again";
+
 impl KeyWork<'_> {
     /// Returns why the missing versions must not be copied, with the remedy, if that is so.
     pub(super) async fn conflict(&self, plan: &Plan) -> Result<Option<String>> {
@@ -27,6 +32,10 @@ impl KeyWork<'_> {
         let Some(first) = plan.missing.first().map(|at| &self.source[*at]) else {
             return Ok(None);
         };
+        if !job.transfer.options.overwrites && self.undoes_removal(plan) {
+            return Ok(Some(REMOVED_HERE.into()));
+        }
+
         let newest = self.here.last().filter(|newest| self.is_clients(newest));
         if newest.is_none() && (job.transfer.options.overwrites || !self.is_deleted_here().await?) {
             return Ok(None);
@@ -48,6 +57,12 @@ impl KeyWork<'_> {
                  source's version"
             ))
         })
+    }
+
+    /// Returns whether the plan copies a version that has had a copy, according to the move.
+    fn undoes_removal(&self, plan: &Plan) -> bool {
+        let mut missing = plan.missing.iter().map(|at| &self.source[*at]);
+        missing.any(|version| version.is_recorded() && !self.has_copy(version))
     }
 
     /// Returns whether a client has written a version in the target, or has set tags that a new

@@ -1,5 +1,6 @@
 """A lazy import takes over the names, and no import undoes a move, hides a later write, or fills the disks."""
 
+import json
 import os
 import subprocess
 import threading
@@ -34,7 +35,8 @@ def refused(store: Store, *arguments: str, code: int, variables: dict[str, str] 
 def lazy_import() -> None:
     versioned(source, "moving")
     source.s3.put_object(Bucket="moving", Key="early", Body=b"copied with its bytes")
-    source.imported("s3://moving")
+    other_address = Store(source.url.replace("127.0.0.1", "localhost"), source.key, source.secret)
+    other_address.imported("s3://moving")
     for body in b"first", b"", b"third":
         source.s3.put_object(Bucket="moving", Key="a", Body=body, Metadata={"n": "1"}, Tagging="t=1")
     source.s3.delete_object(Bucket="moving", Key="a")
@@ -57,8 +59,20 @@ def lazy_import() -> None:
     assert source.imported("--lazy", "--delete", "--overwrite", "s3://moving")["moving"]["copied"] == 0
     source.imported("--lazy", "--compare", "s3://moving")
 
-    other_address = Store(source.url.replace("127.0.0.1", "localhost"), source.key, source.secret)
-    assert "kvfs target add source" in refused(other_address, "--lazy", "s3://moving", code=2)
+    for flag in "--lazy", "--free-source":
+        text = refused(other_address, flag, "s3://moving", code=2)
+        assert f"moves from {source.url}, so" in text and "kvfs target add source" in text, text
+
+    # The move covers the copy from the other address too.
+    text = refused(source, "--free-source", "s3://moving", code=2)
+    plan = json.JSONDecoder().raw_decode(text)[0]["buckets"][0]
+    assert (plan["freed"]["count"], plan["unknown"]["count"]) == (6, 0) and "nor users" in text, text
+
+    # Only --overwrite undoes a delete in kvfs.
+    here.s3.delete_object(**name, VersionId=here.s3.head_object(**name)["VersionId"])
+    report = source.imported("--lazy", "s3://moving", code=10)["moving"]
+    assert report["copied"] == 0 and "deleted or replaced in kvfs" in report["differences"][0], report
+    assert source.imported("--lazy", "--overwrite", "s3://moving")["moving"]["copied"] == 1
 
 
 def after_the_move() -> None:
@@ -77,7 +91,8 @@ def after_the_move() -> None:
     here.s3.put_object(Bucket="moved", Key="new", Body=b"of a client")
     source.s3.put_object(Bucket="moved", Key="late", Body=b"late")
     for flag in "--delete", "--overwrite":
-        assert "Nothing was changed" in refused(source, flag, "--yes", "s3://moved", code=2)
+        text = refused(source, flag, "--yes", "s3://moved", code=2)
+        assert "name only the other buckets. Nothing was changed" in text, text
     assert source.imported("--skip", "locks", "s3://moved")["moved"]["copied"] == 1
     assert sorted(here.contents("moved", True)) == ["late", "new"]
     assert stores.refusal(here.s3.get_bucket_tagging, Bucket="moved") == "NoSuchTagSet"

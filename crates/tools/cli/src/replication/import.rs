@@ -557,7 +557,7 @@ fn without_users(moved_in: &BTreeSet<String>) -> String {
              kvfs, where they may have been changed since"
         ),
         None => "users, groups and policies are not copied, because they can have access to any \
-                 bucket; an import of all buckets (s3://) copies them"
+                 bucket; an import of all buckets (s3://) copies them, but not after --free-source"
             .into(),
     }
 }

@@ -52,7 +52,7 @@ pub(crate) fn sentence(problem: &MoveProblem) -> String {
         }
         MoveFault::Halted(Halt::AddressChanged) => stopped("the target has got another address"),
         MoveFault::NoBackups { .. } => stopped("the disks get no backups of the metadata"),
-        MoveFault::UnknownVersions { versions, keys, .. } => format!(
+        MoveFault::UnknownVersions { versions, keys } => format!(
             "switching {source} off would lose {} of {buckets} that no import has copied, such \
              as {}",
             counted(versions, "version"),
@@ -112,7 +112,11 @@ pub(crate) fn step(problem: &MoveProblem) -> Step {
             let way_back = way_back(problem, *is_held, *may_import);
             return give_up_lost(&way_back, example.as_ref());
         }
-        MoveFault::Expires => "disable that rule at the source".into(),
+        MoveFault::Expires => {
+            "disable that rule at the source, and add `--skip lifecycle` to later imports, so that \
+             the rule stays enabled here"
+                .into()
+        }
         MoveFault::Restored => format!(
             "never allow that in a drill, because the real store needs those objects. Otherwise \
              run `{free}`"
@@ -133,18 +137,10 @@ pub(crate) fn step(problem: &MoveProblem) -> Step {
         MoveFault::NoBackups { .. } => {
             "deal with the warning about those backups. kvfs then continues by itself".into()
         }
-        MoveFault::UnknownVersions { brings_back, .. } => {
-            let side_effect = if *brings_back {
-                ", which also brings back what applications have deleted here"
-            } else {
-                ""
-            };
-            format!(
-                "stop whatever writes to the source, and run `{import}`{side_effect}. Copy objects \
-                 with SSE-C with a client that has their keys. When you need none of the rest, \
-                 {give_up}"
-            )
-        }
+        MoveFault::UnknownVersions { .. } => format!(
+            "stop whatever writes to the source, and run `{import}`. Copy objects with SSE-C with \
+             a client that has their keys. When you need none of the rest, {give_up}"
+        ),
         MoveFault::OtherBuckets(others) => format!(
             "move them with `{}`. If you do not need them, {give_up}",
             import_command(url, "--keep-times --lazy", others)

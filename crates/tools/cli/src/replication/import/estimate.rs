@@ -113,7 +113,11 @@ pub(super) async fn check_import(
         return Ok(Some(counted.total));
     }
 
-    let buckets = Vec::from_iter(prepared.buckets.iter().map(|bucket| bucket.0.clone()));
+    let mut buckets = Vec::from_iter(prepared.buckets.iter().map(|bucket| bucket.0.clone()));
+    if is_lazy && let Some(store) = &store {
+        counted.add_other_fetches(store.remote_bytes);
+        buckets.extend_from_slice(&store.moving_buckets);
+    }
     let line = match store {
         Some(store) => store.check(&counted.needed, is_lazy, &buckets).await?,
         None => unknown_space(&counted.needed),
@@ -151,9 +155,31 @@ struct Counted {
     total: Amount,
     /// Those for which the import needs space.
     needed: Sizes,
+    /// The size of those whose copies wait for their bytes.
+    unfetched_bytes: u64,
 }
 
 impl Counted {
+    fn add(&mut self, version: Surveyed, is_lazy: bool) {
+        self.total.versions += 1;
+        self.total.bytes = self.total.bytes.saturating_add(version.bytes);
+        if version.is_new || is_lazy && version.is_unfetched {
+            self.needed.add(version.bytes, version.is_locked);
+        } else if !version.is_locked {
+            self.needed.add_fetched(version.bytes);
+        }
+        if version.is_unfetched {
+            self.unfetched_bytes = self.unfetched_bytes.saturating_add(version.bytes);
+        }
+    }
+
+    /// Adds what other buckets and prefixes have yet to fetch into the same space. `remote_bytes`
+    /// is the size of all that the store has yet to fetch.
+    fn add_other_fetches(&mut self, remote_bytes: u64) {
+        let bytes = remote_bytes.saturating_sub(self.unfetched_bytes);
+        self.needed.add(bytes, false);
+    }
+
     /// Returns the sum of these versions and those below a prefix.
     async fn with(
         mut self,
@@ -164,11 +190,7 @@ impl Counted {
     ) -> transfer::Result<Self> {
         let is_lazy = prepared.targets.is_some();
         let add = |version: Surveyed| {
-            self.total.versions += 1;
-            self.total.bytes = self.total.bytes.saturating_add(version.bytes);
-            if version.is_new || is_lazy && version.is_unfetched {
-                self.needed.add(version.bytes, version.is_locked);
-            }
+            self.add(version, is_lazy);
             let versions = self.total.versions;
             if versions.is_multiple_of(PROGRESS_EVERY) {
                 progress.show(format!("checking the space: {versions} versions"));
@@ -185,6 +207,8 @@ struct Store {
     space: SpaceReport,
     disks: Vec<DiskSpace>,
     moving_buckets: Vec<String>,
+    /// The size of all that these buckets have yet to fetch.
+    remote_bytes: u64,
 }
 
 impl Store {
@@ -201,6 +225,7 @@ impl Store {
             admin,
             disks: Vec::from_iter(status.nodes.iter().filter_map(|node| node.space())),
             moving_buckets: Vec::from_iter(status.moves.iter().map(|of| of.bucket.to_string())),
+            remote_bytes: status.moves.iter().map(|of| of.remote.bytes).sum(),
             space: status.space?,
         })
     }
@@ -367,6 +392,25 @@ mod tests {
             (0..count).for_each(|nth| sizes.add(mib * MIB, nth < locked));
             assert_eq!(fit(&sizes, other_mib, is_fetch), expected, "{case}");
         }
+    }
+
+    #[test]
+    fn a_later_lazy_import_counts_what_earlier_ones_have_left() {
+        let version = |mib: u64, is_unfetched: bool| Surveyed {
+            bytes: mib * MIB,
+            is_locked: is_unfetched,
+            is_new: false,
+            is_unfetched,
+        };
+        let mut counted = Counted::default();
+        counted.add(version(60, true), true);
+        counted.add(version(180, false), true);
+        // The locked version fits only because the source gives back the fetched one.
+        assert_eq!(fit(&counted.needed, 480, true), [90, 60, 420]);
+
+        // Another bucket has yet to fetch 40 MiB.
+        counted.add_other_fetches(100 * MIB);
+        assert_eq!(fit(&counted.needed, 480, true)[0], 150);
     }
 
     #[test]

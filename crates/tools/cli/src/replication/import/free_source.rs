@@ -18,6 +18,7 @@ use transfer::source::{Preview, preview};
 use transfer::{Transfer, TransferError};
 
 use super::estimate::{Sizes, check_fit};
+use super::lazy::check_address;
 use crate::confirmation::amount;
 use crate::errors::WrongUsage;
 use crate::output::Output;
@@ -38,6 +39,9 @@ const NO_WAY_BACK: &str = "this ends the way back: the freed objects are gone fo
 const NO_WRITERS: &str = "first disable all access keys of the source except the one that kvfs \
     uses, because a write to the source during the deletes can be lost";
 
+const NO_LAST_RUN: &str = "later imports of these buckets refuse --delete and --overwrite, and \
+    copy neither settings nor users, so import those first";
+
 /// Shows what the servers would delete for these buckets, and allows it if the user agrees.
 pub(super) async fn run(
     session: &mut Session<'_>,
@@ -47,7 +51,7 @@ pub(super) async fn run(
 ) -> Result<()> {
     ensure!(!buckets.is_empty(), "the source has no buckets");
     let admin = session.gateway_admin()?;
-    check_address(&admin, transfer, buckets).await?;
+    check_moves(&admin, transfer, buckets).await?;
     let mut request = FreeingRequest {
         buckets: buckets.iter().map(ToString::to_string).collect(),
         generation: None,
@@ -75,7 +79,7 @@ pub(super) async fn run(
     let is_allowed = confirm(session, &previews, yes)?;
     if is_allowed {
         // The question may have been open for a long time.
-        check_address(&admin, transfer, buckets).await?;
+        check_moves(&admin, transfer, buckets).await?;
         request.generation = Some(plan.generation);
         let allowed = admin.send(&FREE_SOURCE, &request).await?;
         check_blockers(&allowed)?;
@@ -93,28 +97,20 @@ pub(super) async fn run(
         is_allowed,
         WrongUsage(format!(
             "to let the servers delete at the source, add --yes. But {NO_WRITERS}. Also, \
-             {NO_WAY_BACK}. Nothing was changed"
+             {NO_WAY_BACK}. And {NO_LAST_RUN}. Nothing was changed"
         ))
     );
     Ok(())
 }
 
 /// Fails unless the command lists the store at which the servers would delete.
-async fn check_address(admin: &HttpAdmin, transfer: &Transfer, buckets: &[&str]) -> Result<()> {
+async fn check_moves(admin: &HttpAdmin, transfer: &Transfer, buckets: &[&str]) -> Result<()> {
     let moves = admin.fetch(&MOVES).await.context(
         "--free-source needs the administrator's credentials, and all servers must be upgraded",
     )?;
     for state in &moves {
-        if let Some(url) = &state.url
-            && buckets.contains(&state.bucket.as_str())
-            && !transfer.source.has_address_of(url)
-        {
-            let address = url.trim_start_matches("s3+").split('?').next();
-            bail!(WrongUsage(format!(
-                "the bucket {} moves from {}, so give --from that address. Nothing was changed",
-                state.bucket,
-                OneLine(address.unwrap_or_default())
-            )));
+        if buckets.contains(&state.bucket.as_str()) {
+            check_address(state, &transfer.source)?;
         }
     }
     Ok(())
@@ -212,6 +208,7 @@ fn confirm(session: &Session<'_>, previews: &[Preview], yes: bool) -> Result<boo
     }
     loss.warnings.push(NO_WAY_BACK.into());
     loss.warnings.push(NO_WRITERS.into());
+    loss.warnings.push(NO_LAST_RUN.into());
     loss.offer(session, yes)
 }
 

@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use admin_api::buckets::history::{NewTarget, Target};
 use admin_api::endpoints::{MOVES, PUT_TARGET, TARGETS};
 use anyhow::{Context, Result, bail, ensure};
+use domain::moving::MoveState;
+use iam::targets::SiteAddress;
 use transfer::originals::target_url;
 use transfer::remote::Remote;
 
@@ -55,19 +57,10 @@ impl SourceTargets {
             if !buckets.contains(&bucket) {
                 continue;
             }
-            match &state.url {
-                Some(url) if source.has_address_of(url) => {}
-                Some(url) => bail!(WrongUsage(format!(
-                    "the bucket {bucket} moves from {}, so give --from that address. If the source \
-                     has got a new address, first run `kvfs target add {name} '{}' --key-file \
-                     FILE`. Nothing was changed",
-                    OneLine(url),
-                    wanted.target.url
-                ))),
-                // A recovery has lost the target.
-                None => {
-                    to_store.insert(name.clone());
-                }
+            check_address(state, source)?;
+            // A recovery can have lost the target.
+            if state.url.is_none() {
+                to_store.insert(name.clone());
             }
             of_moves.insert(bucket.to_string(), name.clone());
         }
@@ -130,6 +123,23 @@ impl SourceTargets {
         }
         Ok(())
     }
+}
+
+/// Fails if the servers read the source of a move at another address than this command does.
+pub(super) fn check_address(state: &MoveState, source: &Remote) -> Result<()> {
+    let url = state.url.as_deref();
+    let Some(url) = url.filter(|url| !source.has_address_of(url)) else {
+        return Ok(());
+    };
+    let address = SiteAddress::parse(url).map_or_else(|| url.to_string(), |site| site.endpoint);
+    bail!(WrongUsage(format!(
+        "the bucket {} moves from {}, so give --from that address. If the source has got a new \
+         address, first run `kvfs target add {} '{}' --key-file FILE`. Nothing was changed",
+        state.bucket,
+        OneLine(address),
+        state.source,
+        target_url(source)
+    )))
 }
 
 /// Returns a target without a name through which the servers read the source as this command does.

@@ -246,6 +246,11 @@ impl MoveState {
         }
     }
 
+    /// Returns whether the move needs its source no more.
+    pub fn is_finished(&self) -> bool {
+        self.remote.count == 0 && self.end.as_ref().is_some_and(EndCheck::is_complete)
+    }
+
     /// Returns why requests to the source fail, if they do.
     pub fn source_error(&self) -> Option<&SourceError> {
         match &self.stall {

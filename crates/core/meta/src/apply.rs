@@ -13,7 +13,7 @@ use crate::keys;
 use crate::machine::{self, CommandError, Machine};
 use crate::placements::Placements;
 use crate::tables::{StorageError, Table, Tables, TablesMut};
-use crate::totals;
+use crate::{moving, totals};
 
 /// Maximum number of commands in a log entry. A log position has 16 bits to tell them apart.
 pub const MAX_COMMANDS: usize = 1 << 16;
@@ -63,6 +63,7 @@ pub fn apply_placed(
         Some(totals) => totals.clone(),
         None => totals::count(&*tables)?,
     };
+    let lost_units = moving::lost_units(&totals);
     let at = LogPosition::new(index, 0);
     let mut machine = Machine::new(tables, at, batch.now_ms, cluster, totals);
     machine.placements = std::mem::take(placements);
@@ -89,6 +90,9 @@ pub fn apply_placed(
             .note_level(command.level())
             .map_err(CommandError::fatal)?;
         replies.push(machine.execute(command)?);
+    }
+    if moving::lost_units(&machine.totals) != lost_units {
+        machine.halt_for_lost_units().map_err(CommandError::fatal)?;
     }
 
     // Without the row, each entry counts all objects. So it is written even if they are all empty,

@@ -31,6 +31,7 @@ use domain::moving::{MAX_TEXT_BYTES, MoveRefusal, MoveRow, MoveState, SourceErro
 use domain::{BucketName, LogPosition};
 
 pub use self::bodies::{lost_bodies, remote_bodies, remote_body};
+pub(crate) use self::freeing::lost_units;
 pub use self::freeing::{mark_moved_in, moved_in, verdicts};
 pub use self::originals::copy_of;
 pub use self::sources::{has_ended_moves, initial_space};

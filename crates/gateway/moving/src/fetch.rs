@@ -64,12 +64,9 @@ impl Fetch {
                 self.gateway.note(&self.body.bucket, Work::Fetch, None);
                 return Ended::Stored;
             };
+            let (failure, ended) = self.examine(failure).await;
             self.give_up(&failure).await;
-            if self.concerns_others(&failure).await {
-                Ended::Fault
-            } else {
-                Ended::Skipped
-            }
+            ended
         })
     }
 
@@ -308,23 +305,26 @@ impl Fetch {
         }
     }
 
-    /// Returns whether other fetches would fail in the same way.
-    async fn concerns_others(&self, failure: &Failure) -> bool {
-        match failure {
+    /// Finds out whether other fetches would fail in the same way. A failure of the source that
+    /// concerns only this body gets its name, which the operator needs.
+    async fn examine(&self, failure: Failure) -> (Failure, Ended) {
+        let ended = match &failure {
             Failure::Outdated
             | Failure::NoSpace
             | Failure::Source(SourceError::Lost(_) | SourceError::Corrupt)
-            | Failure::Store(ObjectError::Key(_)) => false,
-            Failure::Store(_) | Failure::Source(SourceError::OwnAddress) => true,
-            // A working source also fails for single objects, such as archived or damaged ones.
-            Failure::Source(SourceError::Unreachable(_) | SourceError::Refused(_)) => {
-                let Ok(source) = self.gateway.clients.get(&self.body.source).await else {
-                    return true;
-                };
-                let bucket = self.body.bucket.as_str();
-                source.check_bucket(bucket).await.is_err()
+            | Failure::Store(ObjectError::Key(_)) => Ended::Skipped,
+            Failure::Store(_) => Ended::Fault,
+            Failure::Source(error) => {
+                let (bucket, original) = (self.body.bucket.as_str(), &self.body.version);
+                if let Ok(source) = self.gateway.clients.get(&self.body.source).await
+                    && let Some(named) = source.single_failure(bucket, original, error).await
+                {
+                    return (Failure::Source(named), Ended::Skipped);
+                }
+                Ended::Fault
             }
-        }
+        };
+        (failure, ended)
     }
 }
 

@@ -39,6 +39,10 @@ const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// The number of keys that are freed at the same time, as in an import.
 const KEYS_AT_ONCE: usize = 16;
 
+/// A request for verdicts ends after originals with this many bytes. The metadata reads the record
+/// of each chunk of their copies, which must take much less than [`VERDICTS_LAST`].
+const BATCH_BYTES: u64 = 64 << 30;
+
 /// A survey of [`Extent::FetchedKeys`] ends after this many batches in a row without a fetched
 /// original. Together, the gateways of a large store have about as many bodies in progress.
 const UNFETCHED_BATCHES: usize = 4;
@@ -59,7 +63,7 @@ pub(crate) struct Findings {
     /// Whether the metadata has allowed any delete.
     pub may_free: bool,
     pub has_freed: bool,
-    /// The source's first refusal to delete an original that shows no lock.
+    /// The source's first refusal or failure to delete an original that shows no lock.
     pub refusal: Option<SourceError>,
 }
 
@@ -290,7 +294,14 @@ impl Survey<'_> {
                     deadline,
                     has_versions,
                 };
-                let result = source.free(bucket, version, permit).await;
+                let mut result = source.free(bucket, version, permit).await;
+                // An original that always fails must not end each survey before the later keys.
+                if let Err(error @ SourceError::Unreachable(_)) = &result
+                    && let Some(SourceError::Unreachable(reason)) =
+                        source.single_failure(bucket, version, error).await
+                {
+                    result = Err(SourceError::Refused(reason));
+                }
                 match &result {
                     Ok(Freed::Deleted) => deletes.count += 1,
                     Ok(Freed::Locked | Freed::Gone | Freed::TooLate)
@@ -329,7 +340,13 @@ impl Survey<'_> {
 impl Key {
     /// Returns the versions that one request for verdicts has room for.
     fn asked(&self) -> &[SourceVersion] {
-        &self.versions[..self.versions.len().min(MAX_BATCH)]
+        let mut bytes = 0_u64;
+        let fitting = self.versions.iter().take(MAX_BATCH).take_while(|version| {
+            let has_room = bytes < BATCH_BYTES;
+            bytes = bytes.saturating_add(version.size);
+            has_room
+        });
+        &self.versions[..fitting.count()]
     }
 }
 
@@ -388,9 +405,14 @@ impl Findings {
 /// exceeds a request on its own.
 fn next_batch(keys: &mut VecDeque<Key>) -> Vec<Key> {
     let mut versions = 0;
+    let mut bytes = 0_u64;
     let fitting = keys.iter().take_while(|key| {
-        versions += key.asked().len();
-        versions <= MAX_BATCH
+        let has_room = bytes < BATCH_BYTES;
+        for version in key.asked() {
+            versions += 1;
+            bytes = bytes.saturating_add(version.size);
+        }
+        has_room && versions <= MAX_BATCH
     });
     let count = fitting.count();
     keys.drain(..count).collect()
@@ -502,6 +524,22 @@ mod tests {
         let mut keys = VecDeque::from(lengths.map(|length| key("k", length)));
         let batches = [(); 6].map(|()| next_batch(&mut keys).len());
         assert_eq!(batches, [2, 1, 1, 1, 1, 0]);
+    }
+
+    #[test]
+    fn a_batch_has_few_huge_originals() {
+        let huge = |versions: usize| {
+            let mut huge = key("k", versions);
+            for version in &mut huge.versions {
+                version.size = BATCH_BYTES / 2;
+            }
+            huge
+        };
+        assert_eq!(huge(5).asked().len(), 2);
+
+        let mut keys = VecDeque::from([1, 1, 5, 1].map(huge));
+        let batches = [(); 4].map(|()| next_batch(&mut keys).len());
+        assert_eq!(batches, [2, 1, 1, 0]);
     }
 
     #[test]

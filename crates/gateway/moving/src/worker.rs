@@ -47,7 +47,8 @@ const MAX_REST: Duration = Duration::from_secs(600);
 /// The interval between two searches for lost originals. The value is a guess.
 const LOST_EVERY: Duration = Duration::from_secs(60);
 
-/// The interval between two reads of the rules, and between two surveys after a complete end check.
+/// The interval between two reads of the rules, and the shortest one between two surveys after a
+/// complete end check.
 const ROUTINE_EVERY: Duration = Duration::from_secs(300);
 
 /// The shortest interval between two surveys of a whole bucket that still has remote bodies.
@@ -192,6 +193,7 @@ impl Worker {
         let source = &source;
 
         let mut after = None;
+        let mut first_failure = None;
         loop {
             let query = Query::remote_bodies(self.bucket.clone(), after, None);
             let mut page = objects.query(query).await?;
@@ -199,14 +201,18 @@ impl Worker {
                 .retain(|body| state.needs_comparison || body.loss.is_some());
             let look_for = move |body: RemoteBody| self.look_for(source, body);
             let checks = stream::iter(page.bodies).map(look_for);
-            let checks = checks.buffer_unordered(CHECKS_AT_ONCE);
-            checks.try_collect::<Vec<()>>().await?;
+            let checks = checks.buffered(CHECKS_AT_ONCE);
+            let failures: Vec<Option<SourceError>> = checks.try_collect().await?;
+            first_failure = first_failure.or(failures.into_iter().flatten().next());
             after = page.next;
             if after.is_none() {
                 break;
             }
         }
 
+        if let Some(error) = first_failure {
+            return Err(Failure::Source(error));
+        }
         if state.needs_comparison {
             let step = MoveStep::NoteCompared { generation };
             self.gateway.commit(&self.bucket, step).await?;
@@ -214,16 +220,31 @@ impl Worker {
         Ok(Next::After(LOST_EVERY))
     }
 
-    /// Asks the source for an original, and records a loss that has begun or ended.
-    fn look_for<'a>(&'a self, source: &'a Source, body: RemoteBody) -> BoxFuture<'a, Result<()>> {
+    /// Asks the source for an original, and records a loss that has begun or ended. Returns a
+    /// failure that concerns only this original, and so must not hide the losses of the others.
+    fn look_for<'a>(
+        &'a self,
+        source: &'a Source,
+        body: RemoteBody,
+    ) -> BoxFuture<'a, Result<Option<SourceError>>> {
         Box::pin(async move {
-            let loss = match source.describe(self.bucket.as_str(), &body.version).await {
-                Ok(_) => None,
+            let (bucket, original) = (self.bucket.as_str(), &body.version);
+            // Only a read ends a loss, because a source can describe an object without its bytes.
+            let found = if body.loss.is_some() {
+                source.read(bucket, original, 0..1).await.map(drop)
+            } else {
+                source.describe(bucket, original).await.map(drop)
+            };
+            let loss = match found {
+                Ok(()) => None,
                 Err(SourceError::Lost(loss)) => Some(loss),
-                Err(error) => return Err(Failure::Source(error)),
+                Err(error) => {
+                    let single = source.single_failure(bucket, original, &error).await;
+                    return single.map(Some).ok_or(Failure::Source(error));
+                }
             };
             if loss == body.loss {
-                return Ok(());
+                return Ok(None);
             }
 
             let step = MoveStep::NoteLoss {
@@ -237,7 +258,9 @@ impl Worker {
                 .await
             {
                 // Any other refusal leaves the loss unrecorded, so the comparison must fail.
-                Ok(_) | Err(ObjectError::Refused(Refusal::Move(MoveRefusal::NotRemote))) => Ok(()),
+                Ok(_) | Err(ObjectError::Refused(Refusal::Move(MoveRefusal::NotRemote))) => {
+                    Ok(None)
+                }
                 Err(error) => Err(Failure::from(error)),
             }
         })
@@ -286,14 +309,15 @@ impl Worker {
         if is_fetched {
             let end = EndCheck {
                 checked_ms: begun_ms,
-                other_buckets: self.other_buckets(&source, &state.source).await?,
+                other_buckets: self.other_buckets(&source).await?,
                 ..found.left
             };
             // The permission takes effect once the metadata backup has it.
             let awaits_backup =
                 state.freeing == Freeing::Allowed && end.safe.count > 0 && !found.may_free;
             if end.is_complete() && !awaits_backup {
-                next = Next::After(ROUTINE_EVERY);
+                // This can go on for months, so the rest has no upper limit.
+                next = Next::After(ROUTINE_EVERY.max(begun.elapsed() * REST_FACTOR));
             }
             self.note_end(&source, end).await?;
         }
@@ -303,15 +327,16 @@ impl Worker {
         }
     }
 
-    /// Returns the first buckets of the source that have objects, and do not move from it.
-    async fn other_buckets(&self, source: &Source, target: &str) -> Result<Vec<String>> {
+    /// Returns the first buckets of the source that have objects, and do not move from it. One
+    /// source has several targets if its buckets were imported with several access keys.
+    async fn other_buckets(&self, source: &Source) -> Result<Vec<String>> {
         let moves = self.gateway.moves.get();
         let mut others = Vec::new();
         for name in source.buckets().await? {
             let bucket = BucketName::parse(&name).ok();
             let state = bucket.and_then(|bucket| moves.get(&bucket));
             if others.len() < MAX_NAMES
-                && state.is_none_or(|state| state.source != target)
+                && state.is_none_or(|state| state.url.as_deref() != Some(source.url()))
                 && source.may_have_objects(&name).await?
             {
                 others.push(shortened(&name));

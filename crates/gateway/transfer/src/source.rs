@@ -24,6 +24,7 @@ mod versions;
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::{ErrorCode, bare_etag};
 use domain::moving::{Loss, MAX_TEXT_BYTES, SourceError, SourceVersion};
@@ -37,11 +38,14 @@ pub use self::reading::Reading;
 pub use self::versions::Versions;
 use crate::error::TransferError;
 use crate::job::{Job, Options, Transfer};
-use crate::plan::Version;
+use crate::plan::{NULL, Version};
 use crate::remote::{Remote, Request, text};
 
 /// A store refuses a signature whose time differs from its own clock by more than this.
 const MAX_CLOCK_SKEW_MS: i64 = 15 * 60 * 1000;
+
+/// The time in which a working source responds to a HEAD of a bucket. The value is a guess.
+const WORKS_WITHIN: Duration = Duration::from_secs(5);
 
 /// The result of a request to a source.
 pub type SourceResult<T> = Result<T, SourceError>;
@@ -69,8 +73,29 @@ impl Source {
         &self.url
     }
 
-    /// Begins to read a range of an original, which is not empty. It makes only one attempt.
+    /// Begins to read a range of an original, which is not empty. It repeats no failed request.
     pub async fn read(
+        &self,
+        bucket: &str,
+        original: &SourceVersion,
+        range: Range<u64>,
+    ) -> SourceResult<Reading> {
+        let loss = match self.open(bucket, original, range.clone()).await {
+            Err(SourceError::Lost(loss)) if original.id.is_none() => loss,
+            result => return result,
+        };
+
+        // If the bucket has got versioning since the import, a later write has only hidden the
+        // original, which is the version `null`.
+        let hidden = SourceVersion {
+            id: Some(NULL.into()),
+            ..original.clone()
+        };
+        let found = self.open(bucket, &hidden, range).await;
+        found.map_err(|_| SourceError::Lost(loss))
+    }
+
+    async fn open(
         &self,
         bucket: &str,
         original: &SourceVersion,
@@ -124,6 +149,24 @@ impl Source {
     /// one attempt.
     pub async fn check_bucket(&self, bucket: &str) -> SourceResult<()> {
         self.head_bucket(bucket).await.map(drop)
+    }
+
+    /// Finds out whether a request has failed only for its original, such as a damaged one, while
+    /// the source works. If so, it returns the `error` with the name of that original.
+    pub async fn single_failure(
+        &self,
+        bucket: &str,
+        original: &SourceVersion,
+        error: &SourceError,
+    ) -> Option<SourceError> {
+        let named = |reason: &str| shortened(&format!("for {bucket}/{}, {reason}", original.key));
+        let error = match error {
+            SourceError::Unreachable(reason) => SourceError::Unreachable(named(reason)),
+            SourceError::Refused(reason) => SourceError::Refused(named(reason)),
+            SourceError::Lost(_) | SourceError::OwnAddress | SourceError::Corrupt => return None,
+        };
+        let checked = tokio::time::timeout(WORKS_WITHIN, self.check_bucket(bucket)).await;
+        matches!(checked, Ok(Ok(()))).then_some(error)
     }
 
     /// Succeeds if the source responds and knows the access key, whatever that key may do.

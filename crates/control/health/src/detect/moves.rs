@@ -2,8 +2,8 @@
 //! *source*. To *free* the source is to delete there what is safely here.
 
 use admin_api::status::ClusterStatus;
-use domain::moving::freeing::{EndCheck, Freeing};
-use domain::moving::{MoveState, Stall};
+use domain::moving::freeing::Freeing;
+use domain::moving::{MoveState, SourceError, Stall};
 
 use super::backups;
 use crate::facts::LeaderFacts;
@@ -46,11 +46,6 @@ pub(super) fn all(status: &ClusterStatus, leader: &LeaderFacts) -> Vec<Problem> 
     found.into_iter().map(Problem::Move).collect()
 }
 
-/// Returns whether the move needs its source no more, so that the operator may switch it off.
-fn is_finished(state: &MoveState) -> bool {
-    state.remote.count == 0 && state.end.as_ref().is_some_and(EndCheck::is_complete)
-}
-
 fn loss(state: &MoveState, status: &ClusterStatus, leader: &LeaderFacts) -> Option<MoveFault> {
     let mut examples = leader.lost_at_sources.iter();
     let example = examples.find(|lost| lost.bucket == state.bucket.as_str());
@@ -63,7 +58,10 @@ fn loss(state: &MoveState, status: &ClusterStatus, leader: &LeaderFacts) -> Opti
 }
 
 fn stall(state: &MoveState) -> Option<MoveFault> {
-    if is_finished(state) {
+    // The source of a finished move may be switched off, but it should not refuse the deletes.
+    let refuses_deletes = state.freeing == Freeing::Allowed
+        && matches!(state.source_error(), Some(SourceError::Refused(_)));
+    if state.is_finished() && !refuses_deletes {
         return None;
     }
     if state.url.is_none() {
@@ -85,15 +83,20 @@ fn expiration(state: &MoveState) -> Option<MoveFault> {
 
 fn freeing(state: &MoveState, leader: &LeaderFacts) -> Option<MoveFault> {
     let are_switched_off = leader.backups.interval.is_zero();
+    let lacks_backups = are_switched_off || backups::failure(&leader.backups).is_some();
+    let is_freeing = state.freeing == Freeing::Allowed;
+    // The end check waits for those backups too.
+    let needs_backups = is_freeing || state.end.iter().any(|end| end.unprotected.count > 0);
     match &state.freeing {
-        // The cause can be a write to the source after its last check, so this always matters.
-        Freeing::Halted(halt) => Some(MoveFault::Halted(halt.clone())),
-        _ if is_finished(state) => None,
-        Freeing::Restored => Some(MoveFault::Restored),
-        Freeing::Allowed if are_switched_off || backups::failure(&leader.backups).is_some() => {
-            Some(MoveFault::NoBackups { are_switched_off })
+        Freeing::Halted(halt) if halt.may_need_source() || !state.is_finished() => {
+            Some(MoveFault::Halted(halt.clone()))
         }
-        Freeing::Allowed | Freeing::NotAllowed | Freeing::OnHold => None,
+        _ if state.is_finished() => None,
+        Freeing::Restored => Some(MoveFault::Restored),
+        _ => (needs_backups && lacks_backups).then_some(MoveFault::NoBackups {
+            are_switched_off,
+            is_freeing,
+        }),
     }
 }
 

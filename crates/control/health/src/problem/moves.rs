@@ -41,8 +41,9 @@ pub enum MoveFault {
     Restored,
     /// The store has withdrawn that permission.
     Halted(Halt),
-    /// Freeing waits for backups of the metadata, which fail or are switched off.
-    NoBackups { are_switched_off: bool },
+    /// Freeing, or else the end of the move, waits for backups of the metadata, which fail or are
+    /// switched off.
+    NoBackups { are_switched_off: bool, is_freeing: bool },
     /// The source has this many versions that no import has recorded, the first with these keys.
     UnknownVersions { versions: u64, keys: Vec<String> },
     /// The source has these further buckets with objects.
@@ -77,6 +78,7 @@ impl MoveFault {
             Self::NoTarget | Self::Source(_) | Self::NoSpace { .. } | Self::Store(_) => {
                 WarningCode::MoveWaits
             }
+            Self::NoBackups { is_freeing, .. } if !is_freeing => WarningCode::MoveWaits,
             Self::LacksData { .. } => WarningCode::SourceLacksData,
             Self::Expires => WarningCode::SourceExpires,
             Self::Restored | Self::Halted(_) | Self::NoBackups { .. } => {

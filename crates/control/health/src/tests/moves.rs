@@ -21,6 +21,10 @@ const GIB: u64 = 1 << 30;
 
 /// Returns the leader's status during a move that is a quarter done, after `changes`.
 fn status(changes: &[Change]) -> ClusterStatus {
+    with_backups_every(Duration::from_secs(3600), changes)
+}
+
+fn with_backups_every(interval: Duration, changes: &[Change]) -> ClusterStatus {
     let mut status = super::status(&[]);
     status.moves.push(MoveState {
         bucket: BucketName::parse("photos").unwrap(),
@@ -57,7 +61,7 @@ fn status(changes: &[Change]) -> ClusterStatus {
     record_data(&mut status.data, &data, &deployment);
 
     let mut leader = LeaderFacts::default();
-    leader.backups.interval = Duration::from_secs(3600);
+    leader.backups.interval = interval;
     leader.lost_at_sources.push(LostObject {
         bucket: "photos".into(),
         key: "my cat.jpg".into(),
@@ -136,6 +140,30 @@ fn halted(status: &mut ClusterStatus) {
     status.moves[0].freeing = Freeing::Halted(Halt::SourceChanged { key: "k".into() });
 }
 
+fn denied(status: &mut ClusterStatus) {
+    let error = SourceError::Refused("access denied".into());
+    status.moves[0].stall = Some(Stall::Source(error));
+}
+
+fn readdressed(status: &mut ClusterStatus) {
+    status.moves[0].freeing = Freeing::Halted(Halt::AddressChanged);
+}
+
+fn damaged(status: &mut ClusterStatus) {
+    status.moves[0].freeing = Freeing::Halted(Halt::LostChunks);
+}
+
+/// Adds a move from the same address, whose end check has not run yet.
+fn second_key(status: &mut ClusterStatus) {
+    let state = MoveState {
+        bucket: BucketName::parse("docs").unwrap(),
+        source: "source-2".into(),
+        end: None,
+        ..status.moves[0].clone()
+    };
+    status.moves.push(state);
+}
+
 fn removed(status: &mut ClusterStatus) {
     status.moves[0].has_bucket = false;
 }
@@ -196,7 +224,7 @@ fn each_fault_of_a_move_has_a_warning_with_its_step() {
     let free = "`kvfs import --from http://minio:9000 --free-source s3://photos`";
     let remove = "`kvfs rm 'photos/my cat.jpg' --version null`";
     #[rustfmt::skip]
-    let cases: [(&[Change], _, &str); 12] = [
+    let cases: [(&[Change], _, &str); 15] = [
         (&[down],            Code::MoveWaits,       "start the source"),
         (&[full],            Code::MoveWaits,       free),
         (&[full, freeing],   Code::MoveWaits,       "wait while the source releases"),
@@ -207,6 +235,9 @@ fn each_fault_of_a_move_has_a_warning_with_its_step() {
         (&[restored],        Code::FreeingStopped,  "never allow that in a drill"),
         (&[halted],          Code::FreeingStopped,  free),
         (&[checked, halted], Code::FreeingStopped,  "stop whatever writes"),
+        (&[checked, damaged], Code::FreeingStopped, "copy those from there"),
+        (&[checked, freeing, denied], Code::MoveWaits, "make any deletes"),
+        (&[full, freeing],   Code::MoveWaits,       free),
         (&[late_write],      Code::MoveIncomplete,  "--keep-times s3://photos`"),
         (&[other_bucket],    Code::MoveIncomplete,  "--lazy s3://docs`"),
     ];
@@ -222,7 +253,9 @@ fn each_fault_of_a_move_has_a_warning_with_its_step() {
         assert_eq!(status.health.as_ref().unwrap().next.as_ref(), Some(step));
     }
 
-    let harmless: [&[Change]; 5] = [
+    let harmless: [&[Change]; 7] = [
+        &[checked, denied],
+        &[checked, readdressed],
         &[freeing],
         &[unprotected_copy],
         &[checked, down],
@@ -233,6 +266,14 @@ fn each_fault_of_a_move_has_a_warning_with_its_step() {
         let warnings = status(changes).warnings;
         assert!(warnings.is_empty(), "{warnings:?}");
     }
+}
+
+#[test]
+fn an_end_check_that_waits_for_backups_says_so() {
+    let warnings = with_backups_every(Duration::ZERO, &[unprotected_copy]).warnings;
+    let warning = warnings.iter().find(|found| found.code == Code::MoveWaits);
+    let step = warning.unwrap().next.as_ref().unwrap();
+    assert!(step.text.contains("KVFS_NODE_BACKUPS"), "{}", step.text);
 }
 
 #[test]
@@ -264,7 +305,7 @@ fn buckets_with_the_same_fault_share_a_warning() {
 #[test]
 fn the_source_may_be_switched_off_only_after_a_complete_check_of_a_safe_store() {
     #[rustfmt::skip]
-    let cases: [(&str, &[Change], _); 9] = [
+    let cases: [(&str, &[Change], _); 12] = [
         ("a complete check",        &[checked],          true),
         ("still fetching",          &[],                 false),
         ("no check yet",            &[fetched],          false),
@@ -274,6 +315,9 @@ fn the_source_may_be_switched_off_only_after_a_complete_check_of_a_safe_store() 
         ("a disk has failed since", &[checked, reduced], false),
         ("a write after the check", &[checked, halted],  false),
         ("the bucket was removed",  &[checked, removed], false),
+        ("chunks were lost",        &[checked, damaged], false),
+        ("another address",         &[checked, readdressed], true),
+        ("a second target there",   &[checked, second_key], false),
     ];
     for (case, changes, may_switch_off) in cases {
         let text = status(changes).health.unwrap().moves.concat();

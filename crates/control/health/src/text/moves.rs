@@ -134,7 +134,10 @@ fn end(moves: &[&MoveState], target: &str, status: &ClusterStatus, code: HealthC
         return "keep the source running while kvfs checks whether it has anything else".into();
     };
     let has_more = |check: &&EndCheck| check.unknown.count > 0 || !check.other_buckets.is_empty();
-    let is_halted = |state: &&MoveState| matches!(state.freeing, Freeing::Halted(_));
+    let is_halted = |state: &&MoveState| match &state.freeing {
+        Freeing::Halted(halt) => halt.may_need_source(),
+        _ => false,
+    };
     if checks.iter().any(has_more) || moves.iter().any(is_halted) {
         return "keep the source running until you have dealt with the warnings about it".into();
     }
@@ -142,6 +145,16 @@ fn end(moves: &[&MoveState], target: &str, status: &ClusterStatus, code: HealthC
         return "keep the source running until all copies have their full redundancy, and are in \
                 the internal copy of the metadata"
             .into();
+    }
+    let needs_same_source = |state: &&MoveState| {
+        let is_done = state.has_bucket && state.is_finished() && !is_halted(state);
+        state.url == moves[0].url && !is_done
+    };
+    if let Some(other) = status.moves.iter().find(needs_same_source) {
+        return format!(
+            "keep the source running, because the target {} has the same address",
+            other.source
+        );
     }
     if ![HealthCode::Safe, HealthCode::Unprotected].contains(&code) {
         return "keep the source running until the data of this store is safe".into();

@@ -77,6 +77,30 @@ pub async fn compare(
     Ok(found)
 }
 
+/// Returns whether the gateways of the `current` metadata have the targets of all sources that the
+/// remote bodies of a restore `point` need. The end of a move removes its target.
+pub fn can_ask(current: &dyn Tables, point: &dyn Tables) -> Result<bool> {
+    let mut known = moving::states(current)?;
+    known.retain(|state| state.url.is_some());
+    let is_known = |target: &str| known.iter().any(|state| state.source == target);
+    let needed = moving::all(point)?;
+    let mut rows = needed.iter().map(|(_, row)| row);
+    Ok(rows.all(|row| row.remote.count == 0 || is_known(&row.source)))
+}
+
+/// Returns the buckets whose source the `current` metadata may have freed, and whose move a restore
+/// `point` does not know. No remote body in that point shows that their objects are gone there.
+pub fn freed_before_move(current: &dyn Tables, point: &dyn Tables) -> Result<Vec<String>> {
+    let marked = moving::moved_in(point)?;
+    let mut buckets = Vec::new();
+    for mark in moving::moved_in(current)? {
+        if !marked.contains(&mark) && moving::of_bucket(point, &mark.0)?.is_none() {
+            buckets.push(mark.0.to_string());
+        }
+    }
+    Ok(buckets)
+}
+
 /// Returns whether a gateway is comparing the remote bodies of a move with a source that responds.
 pub fn is_being_compared(state: &MoveState) -> bool {
     state.needs_comparison
@@ -237,6 +261,25 @@ mod tests {
         let on_new_servers = compare(&store.tables, None, &()).await.unwrap();
         assert_eq!(on_new_servers.unchecked, all as u64);
         assert_eq!(on_new_servers.names.len(), MAX_NAMES);
+    }
+
+    #[test]
+    fn a_rollback_notices_a_move_that_only_one_side_has() {
+        let without_move = meta::mem_tables::MemTables::default();
+        let mut store = MovingStore::begin();
+        assert!(can_ask(&without_move, &store.tables).unwrap());
+        store.import("k");
+        assert!(can_ask(&store.tables, &store.tables).unwrap());
+        assert!(!can_ask(&without_move, &store.tables).unwrap());
+
+        let during_move = store.tables.clone();
+        let freed = |current: &dyn Tables, point: &dyn Tables| {
+            freed_before_move(current, point).unwrap().concat()
+        };
+        assert_eq!(freed(&store.tables, &without_move), "");
+        store.allow_freeing();
+        assert_eq!(freed(&store.tables, &without_move), "photos");
+        assert_eq!(freed(&store.tables, &during_move), "");
     }
 
     #[test]

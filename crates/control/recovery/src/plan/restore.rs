@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use bootstrap::seal::Sealer;
 use bootstrap::sizes::human;
 use consensus::Snapshot;
-use domain::plural::counted_as;
+use domain::plural::{counted, counted_as};
 use membership::generations::Lineage;
 use meta::{Table, Tables, query};
 use platform::Disk;
@@ -106,7 +106,8 @@ pub async fn make(
             add_unreadable_objects(&mut plan, &survey, &tables, progress).await?;
         }
         // Only the current metadata has the addresses and the keys with which a gateway asks.
-        let sources = server.sources().filter(|_| current.is_some());
+        let can_ask = current.map_or(Ok(false), |current| remote::can_ask(current, &tables))?;
+        let sources = server.sources().filter(|_| can_ask);
         let remote = remote::compare(&tables, sources.as_deref(), progress).await?;
         add_remote_objects(&mut plan, remote);
     }
@@ -214,6 +215,15 @@ async fn add_losses(
 ) -> Result<()> {
     plan.knows_losses = true;
     (plan.later_objects, plan.later_names) = losses::later_objects(point, current).await?;
+    let freed = remote::freed_before_move(current, point)?;
+    if let Some(bucket) = freed.first().filter(|_| plan.later_objects > 0) {
+        plan.blockers.push(forceable(format!(
+            "this backup is from before the move of {}, such as {bucket}. The store has deleted \
+             the moved objects at their source, so no import could bring them back: choose a \
+             later backup",
+            counted(freed.len() as u64, "bucket")
+        )));
+    }
     let current = Access::read(current)?;
     let revocations = Revocations::find(point, &current, Relation::Successor, sealer)?;
     plan.disabled_keys = revocations.disabled_keys;
@@ -295,8 +305,8 @@ fn add_remote_objects(plan: &mut RestorePlan, remote: RemoteBodies) {
             "{error} (target {target}). Make it available again, or choose a backup from after \
              the move"
         ),
-        None => "servers without metadata cannot ask that source. Choose a backup from after the \
-                 move, or continue with --force: the restored store then compares the objects \
+        None => "servers without its target cannot ask that source. Choose a backup from after \
+                 the move, or continue with --force: the restored store then compares the objects \
                  with the source, before `kvfs cluster resume` deletes anything"
             .into(),
     };

@@ -72,7 +72,9 @@ pub enum MoveStep {
         /// The bodies of all parts, in order. The step is refused if one was replaced meanwhile.
         parts: Vec<LogPosition>,
     },
-    /// Lets the store delete at the source, and marks the bucket as moved in.
+    /// Lets the store delete at the source, and marks the bucket as moved in. If the store may do
+    /// that already and still lacks space, it halves the [space that the fetch leaves
+    /// free](crate::moving::space).
     AllowFreeing {
         /// The generation of the metadata for which the operator has seen the plan.
         generation: u64,

@@ -64,6 +64,16 @@ pub enum Halt {
     SourceRules,
     /// The target has got another URL, which may lead to another store with the same versions.
     AddressChanged,
+    /// This store has lost chunks, so the source may have the only bytes of their objects.
+    LostChunks,
+}
+
+impl Halt {
+    /// Returns whether the source may have the only bytes of an object, although its last
+    /// [`EndCheck`] was complete.
+    pub fn may_need_source(&self) -> bool {
+        matches!(self, Self::SourceChanged { .. } | Self::LostChunks)
+    }
 }
 
 /// The rules of the source's bucket by which a delete there could destroy or disturb more.
@@ -106,8 +116,8 @@ pub struct Verdicts {
     pub url: Option<String>,
     /// Whether freeing was ever allowed for this bucket. That mark outlasts the move.
     pub is_moved_in: bool,
-    /// When the operator has allowed freeing, in Unix milliseconds, unless the store has withdrawn
-    /// that. A version that the source has got later shows that somebody still writes there.
+    /// When the operator has allowed freeing, in Unix milliseconds, unless that permission has
+    /// ended. A version that the source has got later shows that somebody still writes there.
     pub allowed_ms: Option<u64>,
     /// The verdicts, in the order of the request.
     pub verdicts: Vec<Verdict>,

@@ -4,6 +4,9 @@
 //! The source needs free space until it is switched off. So the fetch leaves each drive half of the
 //! space that was writable at the first import. It never leaves more than the other files take, so
 //! a drive that has none, or whose source was freed, can be filled up to its reserve.
+//!
+//! Clients of either store can use up the other half, and freeing gives back only what was fetched.
+//! So the operator can halve the space that is left free, by allowing the freeing once more.
 
 use serde::{Deserialize, Serialize};
 
@@ -39,7 +42,7 @@ impl DiskSpace {
 pub struct FetchSpace {
     /// The current space.
     pub disks: Vec<DiskSpace>,
-    /// The writable bytes of each node when the first move began.
+    /// The writable bytes of each node when the first move began, unless they were halved since.
     pub initial: Vec<(NodeId, u64)>,
 }
 

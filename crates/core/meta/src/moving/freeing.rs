@@ -10,6 +10,9 @@
 //!    original, nor a bucket without its mark.
 //! 5. The permission is of this generation of the metadata, and deletes are not on hold.
 //! 6. The same holds for all older versions of its key.
+//!
+//! The loss of a chunk withdraws the permission. An operator deletes the objects that cannot be
+//! read, and such a delete must not free the last good bytes.
 
 use std::collections::BTreeSet;
 
@@ -20,12 +23,12 @@ use domain::level::MOVING_LEVEL;
 use domain::moving::freeing::{
     Freeing, Halt, Permission, SourceRules, Verdict, VerdictQuery, Verdicts,
 };
-use domain::moving::{MAX_BATCH, MoveRefusal, MoveRow, OriginalRow, SourceVersion};
-use domain::record::UnitRow;
+use domain::moving::{MAX_BATCH, MoveRefusal, MoveRow, OriginalRow, SourceVersion, Stall};
+use domain::record::{TotalsRow, UnitRow};
 use domain::repair::{self, Rank};
 use domain::{BucketName, NodeId, codec};
 
-use super::{by_bucket, check_text, of_bucket, originals, refused, sources};
+use super::{all, by_bucket, check_text, of_bucket, originals, refused, sources};
 use crate::machine::{CommandError, Machine};
 use crate::tables::{StorageError, Table, Tables, TablesMut};
 use crate::{backups, keys, offsite, query, totals};
@@ -54,8 +57,9 @@ pub fn verdicts(
     };
 
     let saved_index = backups::newest_restorable(tables)?.map_or(0, |backup| backup.index);
+    let freeing = state(tables, &of)?;
     let may_free = is_moved_in
-        && state(tables, &of)? == Freeing::Allowed
+        && freeing == Freeing::Allowed
         && matches!(of.permission, Permission::Granted { at, .. } if at.index() <= saved_index);
     let mut judge = Judge {
         tables,
@@ -88,8 +92,8 @@ pub fn verdicts(
         url: sources::url(tables, &of.source)?,
         is_moved_in,
         allowed_ms: match of.permission {
-            Permission::Granted { at_ms, .. } => Some(at_ms),
-            Permission::Absent | Permission::Halted(_) => None,
+            Permission::Granted { at_ms, .. } if freeing != Freeing::Restored => Some(at_ms),
+            _ => None,
         },
         verdicts,
     })
@@ -145,6 +149,13 @@ pub(super) fn state(tables: &dyn Tables, of: &MoveRow) -> Result<Freeing, Storag
     } else {
         Freeing::Allowed
     })
+}
+
+/// Returns the number of chunks and stripes that are in use and cannot be read.
+pub(crate) fn lost_units(totals: &TotalsRow) -> u64 {
+    let units = totals.units.iter();
+    let lost = units.filter(|(health, _)| health.rank == Some(Rank::Unreadable));
+    lost.map(|(_, count)| count.chunks + count.stripes).sum()
 }
 
 /// Returns whether all disks are there, and no chunk or stripe is close to its loss. A busy store
@@ -248,6 +259,17 @@ impl Machine<'_> {
             return Err(refused(MoveRefusal::SourceRules));
         }
 
+        // One command allows many buckets, so only the first of those that wait halves the space.
+        if self.frees_and_lacks_space(of) {
+            let mut moves = all(&*self.tables)?;
+            moves.retain(|(_, other)| self.frees_and_lacks_space(other));
+            if moves.first().is_some_and(|(first, _)| first == bucket) {
+                let mut space = sources::initial_space(&*self.tables)?;
+                space.iter_mut().for_each(|(_, bytes)| *bytes /= 2);
+                self.put(Table::Cluster, keys::MOVE_SPACE, &space)?;
+            }
+        }
+
         of.rules = Some(rules);
         of.permission = Permission::Granted {
             generation,
@@ -259,7 +281,29 @@ impl Machine<'_> {
         self.record(event.with("deletes at its source were allowed"))
     }
 
-    /// Withdraws the permission to delete at the source, if the move has it.
+    fn frees_and_lacks_space(&self, of: &MoveRow) -> bool {
+        self.has_permission(of) && matches!(of.stall, Some(Stall::NoSpace { .. }))
+    }
+
+    fn has_permission(&self, of: &MoveRow) -> bool {
+        let current = self.cluster.generation;
+        matches!(of.permission, Permission::Granted { generation, .. } if generation == current)
+    }
+
+    /// Withdraws the permissions of all moves, because the number of [`lost_units`] has changed. A
+    /// smaller number counts too, because it can mean that an unreadable copy was deleted.
+    pub(crate) fn halt_for_lost_units(&mut self) -> Result<(), CommandError> {
+        for (bucket, mut of) in all(&*self.tables)? {
+            if self.has_permission(&of) {
+                self.halt_freeing(&bucket, &mut of, &Halt::LostChunks)?;
+                self.put_move(&bucket, &of)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Withdraws the permission to delete at the source, if the move has it. One from an earlier
+    /// generation stays as it is, so that the status keeps warning against its renewal in a drill.
     pub(super) fn halt_freeing(
         &mut self,
         bucket: &BucketName,
@@ -269,7 +313,7 @@ impl Machine<'_> {
         if let Halt::SourceChanged { key } = halt {
             check_text(key)?;
         }
-        if !matches!(of.permission, Permission::Granted { .. }) {
+        if !self.has_permission(of) {
             return Ok(());
         }
         of.permission = Permission::Halted(halt.clone());

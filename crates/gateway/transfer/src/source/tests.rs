@@ -263,6 +263,27 @@ async fn only_the_right_store_can_report_a_loss() {
 }
 
 #[tokio::test]
+async fn an_original_that_versioning_has_hidden_is_not_lost() {
+    let responses = vec![bare(412), bare(200), content(200, "", "123456789")];
+    let (source, script) = scripted(responses);
+    let read = source.read("b", &original(None), 0..9).await;
+    assert_eq!(kind(&read), "found");
+    let requests = script.requests.lock().clone();
+    assert!(requests[2].contains("/b/k?versionId=null "), "{requests:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_names_its_original_only_if_the_source_works() {
+    let error = SourceError::Unreachable("it is damaged".into());
+    let named = SourceError::Unreachable("for b/k, it is damaged".into());
+    for (status, expected) in [(200, Some(named)), (503, None)] {
+        let (source, _) = scripted(vec![bare(status)]);
+        let found = source.single_failure("b", &original(None), &error).await;
+        assert_eq!(found, expected);
+    }
+}
+
+#[tokio::test]
 async fn damaged_bytes_never_arrive_completely() {
     let cut_off = content(200, "", "123456789").replace("6789", "");
     for (response, expected) in [

@@ -14,6 +14,13 @@ use crate::problem::moves::{LostHolders, LostObject, MoveFault, MoveProblem};
 use crate::remedy::Remedy;
 use crate::text::figures::some_of;
 
+/// The step for an error of the source that concerns a single object.
+const FOR_ONE_OBJECT: &str = "If the error names an object, repair that at the source, or else \
+                              give it up here with `kvfs rm`";
+
+/// The fetch writes to all drives, so a further disk does not help while one of them is too full.
+const ADD_DISKS: &str = "add disks and run `kvfs disk drain` for the fullest shared ones";
+
 pub(crate) fn sentence(problem: &MoveProblem) -> String {
     let target = &problem.target;
     let source = name_of_source(target, problem.url.as_deref());
@@ -51,7 +58,15 @@ pub(crate) fn sentence(problem: &MoveProblem) -> String {
             stopped("the source replicates deletes, sends events, expires objects or hides rules")
         }
         MoveFault::Halted(Halt::AddressChanged) => stopped("the target has got another address"),
-        MoveFault::NoBackups { .. } => stopped("the disks get no backups of the metadata"),
+        MoveFault::Halted(Halt::LostChunks) => stopped("this store has lost chunks"),
+        MoveFault::NoBackups { is_freeing, .. } => {
+            let why = "the disks get no backups of the metadata";
+            if *is_freeing {
+                stopped(why)
+            } else {
+                waits(why)
+            }
+        }
         MoveFault::UnknownVersions { versions, keys } => format!(
             "switching {source} off would lose {} of {buckets} that no import has copied, such \
              as {}",
@@ -75,12 +90,14 @@ pub(crate) fn step(problem: &MoveProblem) -> Step {
     let give_up = format!("end the move with `kvfs target remove {target}`");
     Step::by_hand(match &problem.fault {
         MoveFault::NoTarget => format!("add it again with `{new_address}`"),
-        MoveFault::Source(SourceError::Unreachable(_)) => {
-            format!("start the source. If its address has changed, run `{new_address}`")
-        }
+        MoveFault::Source(SourceError::Unreachable(_)) => format!(
+            "start the source, and check that every server can reach it. If its address has \
+             changed, run `{new_address}`. {FOR_ONE_OBJECT}"
+        ),
         MoveFault::Source(SourceError::Refused(_)) => format!(
-            "check that the source still has the bucket, and that the access key may read it. To \
-             use another key, run `{}`",
+            "check that the source still has the bucket, and that the access key may list all \
+             buckets, read this one, and make any deletes that you have allowed. To use another \
+             key, run `{}`. {FOR_ONE_OBJECT}",
             set_target(&url.map_or("URL".into(), quote))
         ),
         MoveFault::Source(SourceError::OwnAddress) => format!(
@@ -90,17 +107,17 @@ pub(crate) fn step(problem: &MoveProblem) -> Step {
             "check the drives of the source, and the network. kvfs tries again by itself".into()
         }
         MoveFault::NoSpace { is_freeing: false } => format!(
-            "add disks, or, once all applications use this store, let kvfs delete at the source \
-             what is safely here, with `{free}`"
+            "once all applications use this store, let kvfs delete at the source what is safely \
+             here, with `{free}`. Otherwise {ADD_DISKS}"
         ),
-        MoveFault::NoSpace { is_freeing: true } => {
+        MoveFault::NoSpace { is_freeing: true } => format!(
             "wait while the source releases the space of deleted objects, which takes some \
-             minutes. If this warning stays for an hour, add disks, or delete objects"
-                .into()
-        }
+             minutes. If this warning stays for an hour, repeat `{free}`, which halves the space \
+             that the fetch leaves free. Otherwise delete objects, or {ADD_DISKS}"
+        ),
         MoveFault::Store(_) => {
-            "bring back all disks and servers, and enable each KMS key that these buckets use. \
-             kvfs tries again by itself"
+            "bring back all disks and servers, make room on full disks, and enable each KMS key \
+             that these buckets use. kvfs tries again by itself"
                 .into()
         }
         MoveFault::LacksData {
@@ -131,8 +148,13 @@ pub(crate) fn step(problem: &MoveProblem) -> Step {
         MoveFault::Halted(Halt::AddressChanged) => {
             format!("if that address leads to the same store, and not to a replica, run `{free}`")
         }
+        MoveFault::Halted(Halt::LostChunks) => format!(
+            "the source may still have the objects that cannot be read here, so copy those from \
+             there with an S3 client. Then run `{free}`"
+        ),
         MoveFault::NoBackups {
             are_switched_off: true,
+            ..
         } => "remove the setting KVFS_NODE_BACKUPS, and restart the servers one at a time".into(),
         MoveFault::NoBackups { .. } => {
             "deal with the warning about those backups. kvfs then continues by itself".into()

@@ -2,11 +2,12 @@
 
 use domain::author::{Author, Principal};
 use domain::change::moving::{Adoption, MoveStep};
-use domain::change::{Change, NewBody, Refusal};
+use domain::change::{BadCopy, Change, NewBody, Refusal};
 use domain::hold::{Hold, HoldCause};
 use domain::moving::freeing::Verdict::{Degraded, Free, Remote, Safe, Unknown, Unsaved};
 use domain::moving::freeing::{EndCheck, Freeing, Halt, SourceRules};
-use domain::moving::{MoveRefusal, SourceVersion};
+use domain::moving::{MoveRefusal, SourceVersion, Stall};
+use domain::record::RepairCause;
 use domain::version::{VersionId, Versioning};
 use domain::{Incarnation, NodeId};
 use meta::{Command, moving};
@@ -112,7 +113,7 @@ fn a_late_write_a_new_rule_and_a_new_address_each_withdraw_the_permission() {
         match &halt {
             Halt::SourceChanged { .. } => _ = store.step(MoveStep::Halt(halt.clone())),
             Halt::SourceRules => _ = store.step(MoveStep::NoteRules(rules)),
-            Halt::AddressChanged => _ = store.configure(TARGET, target("s3+http://replica", &[])),
+            _ => _ = store.configure(TARGET, target("s3+http://replica", &[])),
         }
         assert_eq!(store.state().freeing, Freeing::Halted(halt));
         assert_eq!(store.verdict(&version), Safe);
@@ -126,6 +127,58 @@ fn a_late_write_a_new_rule_and_a_new_address_each_withdraw_the_permission() {
         Store::moving().step(allow),
         refused(MoveRefusal::SourceRules)
     );
+}
+
+#[test]
+fn a_drill_keeps_its_warning_whatever_happens_to_the_source() {
+    let (mut store, _) = freeable();
+    recover(&mut store);
+    let late_write = Halt::SourceChanged { key: "k".into() };
+    store.step(MoveStep::Halt(late_write)).unwrap();
+    store.configure(TARGET, target("s3+http://other", &[]));
+    assert_eq!(store.state().freeing, Freeing::Restored);
+}
+
+#[test]
+fn the_delete_of_an_unreadable_copy_does_not_free_its_original() {
+    let (mut store, version) = freeable();
+    for node in 1..=4 {
+        let copy = BadCopy {
+            node: NodeId(node),
+            incarnation: Incarnation(u64::from(node) * 1000),
+            shard: 0,
+            cause: RepairCause::Absent,
+        };
+        store.cluster.report(chunk_of(b'a').id, copy);
+    }
+    let halted = Freeing::Halted(Halt::LostChunks);
+    assert_eq!(store.state().freeing, halted);
+
+    // A permission from before the delete does not cover it either.
+    store.allow();
+    store.cluster.delete("k").unwrap();
+    store.empty_trash();
+    store.save();
+    assert_eq!(store.state().freeing, halted);
+    assert_eq!(store.verdict(&version), Safe);
+
+    store.allow();
+    store.save();
+    assert_eq!(store.verdict(&version), Free);
+}
+
+#[test]
+fn a_repeated_permission_gives_a_waiting_fetch_more_space() {
+    let mut store = Store::moving();
+    let mut space_after_permission = |stall: Option<Stall>| {
+        store.step(MoveStep::NoteStall(stall)).unwrap();
+        store.allow();
+        moving::initial_space(&store.cluster.tables).unwrap()[0].1
+    };
+    let full = Some(Stall::NoSpace { bytes: 1 });
+    assert_eq!(space_after_permission(full.clone()), 100);
+    assert_eq!(space_after_permission(None), 100);
+    assert_eq!(space_after_permission(full), 50);
 }
 
 #[test]

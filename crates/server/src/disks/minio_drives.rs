@@ -9,12 +9,9 @@ use anyhow::{Result, ensure};
 use membership::disks::Inspections;
 
 use crate::data_dir::DataDir;
-use crate::identity::inspection::visible_folder;
+use crate::identity::inspection::{BESIDE_MINIO, visible_folder};
 use crate::identity::server_file::ServerFile;
 use crate::process::environment::Platform;
-
-/// The suggested name of the folder.
-const HIDDEN: &str = ".kvfs";
 
 /// Fails if the data directory or one of the `disks` is new, and in a visible folder. Returns a
 /// warning for each such folder that the server already uses. `recorded` must not have the slots of
@@ -53,7 +50,7 @@ pub fn check(
 
     let mut warnings = Vec::new();
     for (folder, is_used) in of_disks.chain(of_data_dir.map(|folder| (folder, has_store))) {
-        let hidden = folder.with_file_name(HIDDEN);
+        let hidden = folder.with_file_name(BESIDE_MINIO);
         let (folder, hidden) = (folder.display(), hidden.display());
         let problem = format!(
             "{folder} is on a drive of MinIO, which lists that folder as an empty bucket, so `mc \

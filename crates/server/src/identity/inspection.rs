@@ -26,6 +26,9 @@ pub const RESPONDS_WITHIN: Duration = Duration::from_secs(5);
 /// Name of the data node's directory below the mount point of its disk.
 pub const NODE_DIR: &str = "kvfs";
 
+/// The suggested folder for a disk on a drive of MinIO, which ignores hidden folders.
+pub const BESIDE_MINIO: &str = ".kvfs";
+
 /// The directory by which a drive of MinIO is recognized.
 const MINIO_DIR: &str = ".minio.sys";
 

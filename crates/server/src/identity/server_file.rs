@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use admin_api::endpoints::responses::Mount;
 use anyhow::{Context, Result, ensure};
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::ClusterConfig;
 use crate::data_dir::{DataDir, node_name};
 use crate::identity::disk_labels::LABEL;
-use crate::identity::inspection::NODE_DIR;
+use crate::identity::inspection::{BESIDE_MINIO, NODE_DIR};
 use crate::process::data_nodes::Location;
 
 /// The contents of `server.toml`.
@@ -64,6 +64,26 @@ pub fn node_directory(disk: &Disk, data_dir: &DataDir) -> PathBuf {
     }
 }
 
+/// Says how to get the objects from a drive of MinIO. The drive may be one of several in a cluster,
+/// so the advice must not depend on reading it.
+fn advice_on_minio(data_dir: &DataDir, drive: &Path) -> String {
+    let folder = drive.join(BESIDE_MINIO);
+    let exists = data_dir.disk.exists(&folder);
+    let folder = folder.display();
+    if exists {
+        return format!(
+            "If you have started kvfs in {folder}, name that folder. If the image kvfs:minio has \
+             copied the drive there, use that image until it has served clients, and you have \
+             removed MinIO's directories"
+        );
+    }
+    format!(
+        "To share the drive, create the folder {folder}, which MinIO ignores, and name that \
+         instead. Then move the buckets from the running MinIO with `kvfs import --lazy`, as \
+         docs/operations/start/move-a-cluster-or-a-full-server.md describes"
+    )
+}
+
 impl ServerFile {
     /// Reads `server.toml`, if it exists.
     pub fn read(data_dir: &DataDir) -> Result<Self> {
@@ -90,13 +110,9 @@ impl ServerFile {
         for path in disks.iter().chain([&data_dir.path]) {
             ensure!(
                 !has_minio(path),
-                "{0} has the data of MinIO, which `kvfs server` cannot serve directly. To convert \
-                 the data in place, start the image kvfs:minio on it; `kvfs server` works once \
-                 that image has served clients, and you have removed MinIO's directories. Or \
-                 start on an empty directory, and copy the buckets with `kvfs import --from-dir \
-                 {0} s3://`, or from the running MinIO with `kvfs import --from http://minio:9000 \
-                 s3://`",
-                path.display()
+                "{} has the data of MinIO, which `kvfs server` cannot serve directly. {}",
+                path.display(),
+                advice_on_minio(data_dir, path)
             );
         }
 

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use bootstrap::text;
 use domain::redundancy::StoreRedundancy;
 use domain::tolerance::Tolerance;
@@ -31,6 +31,7 @@ use self::disks::{Disks, MAX_DISKS};
 pub use self::distributed::Cluster;
 use self::drive_list::{DriveList, Sources};
 pub use self::ranges::expand;
+use self::side_by_side::Installation;
 use crate::blocker::Skips;
 use crate::compatibility::{Compatibility, DEFAULT_KEY, InPlace};
 use crate::first_start::{DEFAULT_RATE, FirstStart, KEEP, NoVolume, RATE, SKIP, Target};
@@ -146,16 +147,17 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
     let mut blockers = table::take_blockers(&mut variables.0, arguments.only_checks);
     let logins = variables.logins(&mut blockers);
     let parity = redundancy::parity(&variables, &list, cluster.is_some())?;
-    let drives = &arguments.directories;
-    if let Some(cluster) = &cluster
-        && drives.iter().any(|drive| Volume::is_in(Path::new(drive)))
-    {
-        bail!(side_by_side::steps(
-            cluster, &list, drives, &variables, &blockers, parity
-        ));
-    }
+    let installation = Installation {
+        cluster: cluster.as_ref(),
+        list: &list,
+        arguments: &arguments,
+        variables: &variables,
+        blockers: &blockers,
+        parity,
+    };
+    let steps_if_full = installation.check_drives()?;
 
-    let disks = variables.disks(drives, &mut warnings)?;
+    let disks = variables.disks(&arguments.directories, &mut warnings)?;
     warnings.extend(check_blockers(&disks, blockers)?);
     warnings.extend(variables.check_tls(&list, &disks)?);
     let (first_start, no_volume) = variables.first_start(&disks, &arguments)?;
@@ -190,7 +192,7 @@ pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Resul
         let first_start = in_place
             .first_start
             .context("--check: these directories have no files of MinIO")?;
-        return first_start.check().map(Command::Print);
+        return first_start.check(&steps_if_full).map(Command::Print);
     }
     warnings.extend(disks.warnings());
     disks.create()?;

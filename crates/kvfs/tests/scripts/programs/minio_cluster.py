@@ -225,7 +225,7 @@ def main(servers):
 
     shell("mkdir -p used/data1/.minio.sys && echo {} > used/data1/.minio.sys/format.json")
     used = Server("used").start()
-    assert used.process.wait() != 0 and "#move-a-minio-cluster" in used.log.read_text()
+    assert used.process.wait() != 0 and "--free-source s3://" in used.log.read_text()
 
 
 try:

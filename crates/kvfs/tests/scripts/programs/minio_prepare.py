@@ -177,7 +177,8 @@ def space():
         for nth in range(20):
             write(root / name / f"docs/{nth}", b"x" * (8 << 20), code=(2, 2, index))
     expect(ended(root, "--check", drives=names), True, "redundancy EC:2", "may lose 2 of its drives, and MinIO 2")
-    expect(ended(root, "--check", drives=names, KVFS_REDUNDANCY="auto"), False, "about half")
+    too_full = ended(root, "--check", drives=names, KVFS_REDUNDANCY="auto")
+    expect(too_full, False, "about half", "d4/.kvfs\n", "--lazy s3://", "--free-source s3://")
 
     # At this rate, the copy would take minutes. MinIO fills a drive meanwhile.
     with InPlace(root, drives=names, flags=["--prepare"], KVFS_IMPORT_RATE="1MiB/s") as command:

@@ -125,7 +125,8 @@ for nth, (settings, named) in enumerate(
 ):
     assert named in Machine(f"wrong{nth}", 2, **settings).refusal(), settings
 os.makedirs("old/disk0/.minio.sys")
-assert "kvfs import" in Machine("old", 1).refusal()
+advice = Machine("old", 1).refusal()
+assert "disk0/.kvfs" in advice and "kvfs import --lazy" in advice and "--from-dir" not in advice, advice
 
 grown = Machine("grown", **ROOT)
 with running([KVFS, "up", "--addr", "127.0.0.1:0"], cwd="grown"):

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::atomic::AtomicU64;
 use std::time::{Instant, UNIX_EPOCH};
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 use bootstrap::sizes::human;
 use server::data_dir::DataDir;
 use transfer::Amount;
@@ -20,8 +20,9 @@ use crate::volume::Scan;
 
 impl FirstStart {
     /// Returns a report of the space and the time that the first start would need. Fails with the
-    /// same error as that start if it would stop. It uses blocking I/O.
-    pub fn check(&self) -> Result<String> {
+    /// same errors as that start if it would stop, and adds `steps_if_full` to a lack of space. It
+    /// uses blocking I/O.
+    pub fn check(&self, steps_if_full: &str) -> Result<String> {
         let note = bootstrap::text::read(&self.target.data_dir.join(NOTE)).ok();
         if let Some((id, known)) = note.as_deref().and_then(|text| text.split_once(' ')) {
             if let Some(now) = self.volume.drives.write_since(known.trim().parse()?)
@@ -52,9 +53,6 @@ impl FirstStart {
         if note.is_none()
             && let Err(error) = self.check_earlier_store()
         {
-            scan.add_problem(error);
-        }
-        if let Err(error) = free_space.check() {
             scan.add_problem(error);
         }
 
@@ -108,10 +106,18 @@ impl FirstStart {
             ));
         }
         let text = lines.join("\n");
-        match scan.check(SKIP) {
-            Ok(()) => Ok(text + "\nno obstacles"),
-            Err(error) => Err(anyhow!("the first start would stop.\n{text}\n{error}")),
+        let mut problems = String::new();
+        if let Err(error) = scan.check(SKIP) {
+            problems += &format!("\n{error}");
         }
+        if let Err(error) = free_space.check() {
+            problems += &format!("\n{error}.\n{steps_if_full}");
+        }
+        ensure!(
+            problems.is_empty(),
+            "the first start would stop.\n{text}{problems}"
+        );
+        Ok(text + "\nno obstacles")
     }
 
     /// Fails if MinIO may have run since an existing store was created. This is the fallback for a

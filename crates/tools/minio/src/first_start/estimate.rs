@@ -179,9 +179,9 @@ impl FreeSpace {
         ensure!(
             self.needed <= self.free,
             "the copy needs {} MiB of free space with KVFS_REDUNDANCY={}, and {} MiB are usable. \
-             kvfs never deletes MinIO's files, so drives that are more than about half full need \
-             new disks. Enlarge the drives, mount a new one at .kvfs in each, or start kvfs on new \
-             disks and run `kvfs import --from-dir DRIVES s3://`",
+             A copy in place keeps MinIO's files, so it does not fit on drives that are more than \
+             about half full. Enlarge the drives, or keep MinIO running, and follow \
+             docs/operations/start/move-a-cluster-or-a-full-server.md",
             self.needed.div_ceil(1 << 20),
             self.redundancy,
             self.free >> 20

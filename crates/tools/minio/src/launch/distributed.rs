@@ -51,11 +51,7 @@ impl Cluster {
         arguments: &mut Arguments,
         warnings: &mut Vec<String>,
     ) -> Result<Option<Self>> {
-        let peek = |name: &str| variables.peek(name);
-        let address = arguments.address.clone().or(peek("MINIO_ADDRESS"));
-        let address = address.or(peek("MINIO_API_PORT_NUMBER").map(|port| format!(":{port}")));
-        let address = address.or(peek("KVFS_ADDR")).unwrap_or_default();
-        let cluster_address = peek("KVFS_CLUSTER_ADDR");
+        let cluster_address = variables.peek("KVFS_CLUSTER_ADDR");
         let mut words = list.drives.clone();
         arguments.directories.clone_from(&words);
 
@@ -78,7 +74,7 @@ impl Cluster {
             words = migration::former_drives(NODES, &words).unwrap_or(words);
         }
 
-        let own = host_and_port(&address, 9000)?;
+        let own = own_address(variables, arguments)?;
         let cluster_port = cluster_address.map(|address| host_and_port(&address, 9002));
         let cluster = Self {
             servers: parse(&words, own.1)?,
@@ -92,11 +88,6 @@ impl Cluster {
     /// Returns the host and the S3 port of the first server.
     pub(super) fn first_server(&self) -> (&str, u16) {
         (&self.servers[0].host, self.servers[0].port)
-    }
-
-    /// Returns the S3 port of this server.
-    pub(super) fn own_port(&self) -> u16 {
-        self.own.1
     }
 
     /// Sets the server's cluster port and its peers, unless the user has set them.
@@ -192,6 +183,14 @@ impl Cluster {
             .or(usual)
             .unwrap_or_else(|| s3_port - PORT_OFFSET)
     }
+}
+
+/// Returns the host and the port on which this server serves S3. The host is usually empty.
+pub(super) fn own_address(variables: &Variables, arguments: &Arguments) -> Result<(String, u16)> {
+    let peek = |name: &str| variables.peek(name);
+    let address = arguments.address.clone().or(peek("MINIO_ADDRESS"));
+    let address = address.or(peek("MINIO_API_PORT_NUMBER").map(|port| format!(":{port}")));
+    host_and_port(&address.or(peek("KVFS_ADDR")).unwrap_or_default(), 9000)
 }
 
 /// Returns whether an interface of this machine has an address. A successful bind would prove

@@ -144,6 +144,15 @@ impl DriveList {
         self.drives.iter().filter_map(directory).collect()
     }
 
+    /// Returns the setting in which the user can replace this list.
+    pub fn setting(&self) -> &'static str {
+        if self.source == IMAGE {
+            COMMAND
+        } else {
+            self.source
+        }
+    }
+
     /// Returns whether the list has URLs with `https`.
     pub fn needs_tls(&self) -> bool {
         self.drives

@@ -234,18 +234,41 @@ fn the_check_of_a_cluster_prints_its_own_steps_and_blockers() {
     );
     for expected in [
         "cluster of 4 servers",
-        "in MINIO_ARGS by\n     https://m{1...4}:9500/kvfs@/d{1...2}\n",
+        "in MINIO_ARGS by\n     https://m{1...4}:9500@/d{1...2}/.kvfs\n",
         "port 19500",
-        "MinIO's parity EC:4",
+        "its parity EC:4",
         "redundancy EC:4, and survives the loss of 4 of its drives, or 2 of its servers",
         "AWS_ACCESS_KEY_ID='boss'",
-        "kvfs import --from https://m1:9000 --compare s3://",
+        "KVFS_CLIENT='@/d1/.kvfs/.kvfs/client.toml'",
+        "kvfs import --from https://m1:9000 --lazy --compare s3://",
+        "kvfs import --from https://m1:9000 --free-source s3://",
         "MINIO_IDENTITY_LDAP_SERVER_ADDR",
         "MINIO_KMS_KES_ENDPOINT",
     ] {
         assert!(found.contains(expected), "{expected}: {found}");
     }
     assert!(!found.contains("hidden"), "{found}");
+}
+
+#[test]
+fn a_store_beside_minio_is_never_hidden_by_a_new_one() {
+    const BESIDE: &str = "d1/.kvfs/.kvfs/minio-defaults";
+    const BOTH: &str = "d1/.kvfs/.kvfs/minio-defaults d1/.minio.sys/format.json";
+    #[rustfmt::skip]
+    let cases = [
+        // files, command line, a part of the result
+        (BESIDE, "@/d1",                         "in the command line by @/d1/.kvfs"),
+        (BOTH,   "@/d{1...4}/",                  "by @/d{1...4}/.kvfs"),
+        (BOTH,   "http://m{1...3}@/d{1...2}",    "by http://m{1...3}@/d{1...2}/.kvfs"),
+        (BOTH,   "@/d1/.kvfs",                   "@/d1/.kvfs/.kvfs ["),
+        (BOTH,   "--check @/d1",                 "--from http://127.0.0.1:9000 --keep-times"),
+        (BOTH,   "--check --address m:80 @/d1",  "`--address m:580`"),
+        (BOTH,   "--check @/d{1...4}",           "set MINIO_STORAGE_CLASS_STANDARD=EC:2"),
+    ];
+    for (files, line, expected) in cases {
+        let (_, found) = launch(files, line, "");
+        assert!(found.contains(expected), "{files} | {line}: {found}");
+    }
 }
 
 /// Returns what happens to a flag, or to variables that are separated by `&`, as a heading of

@@ -97,9 +97,11 @@ fn opens(dir: TempDir) {
     let nodes = fs::read_dir(dir.path().join("kvfs-data/nodes")).unwrap();
     let nodes = nodes.map(|node| node.unwrap().path());
     let mut fsck = kvfs(dir.path());
-    fsck.args(["fsck", "--meta", "kvfs-data/backup", "--node"]);
+    fsck.args("fsck --output json --meta kvfs-data/backup --node".split(' '));
     let found = fsck.args(nodes).output().unwrap();
-    assert!(found.status.success(), "{found:?}");
+    let report: serde_json::Value = serde_json::from_slice(&found.stdout).unwrap_or_default();
+    let is_moving = found.status.code() == Some(10) && report["verdict"] == "moving";
+    assert!(found.status.success() || is_moving, "{found:?}");
 
     let store = start(dir, &[]);
     let get = |name: &str| store.run(&["get", name, "-"]);

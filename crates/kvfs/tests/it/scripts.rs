@@ -83,6 +83,8 @@ const WITHOUT_SERVER: &[&str] = &[
     "minio_volume.py",
     "mirror_live.py",
     "mirror_recovery.py",
+    "move_manual.py",
+    "move_speed.py",
     "offsite.py",
     "offsite_get.py",
     "offsite_into_bucket.py",

@@ -5,6 +5,7 @@ mod authors;
 mod brokers;
 mod bucket_rules;
 mod compression;
+mod moves;
 mod policy_claim;
 mod replicas;
 mod replication_rules;
@@ -63,6 +64,7 @@ pub fn store(to: &Path) {
         requests.extend(write_deleted_uploads(&store));
         requests.extend(write_copy_onto_itself(&store));
         requests.extend(authors::write(&store));
+        requests.extend(moves::write(&store));
         requests.extend(write_fallback(&store));
         requests.extend(write_quota(&store));
         requests.push(write_class(&store));

@@ -1,6 +1,6 @@
 //! `kvfs import` from real stores and from mocks.
 
-use harness::scenario;
+use harness::{Scale, scenario};
 use needs::Need;
 
 use crate::scripts::{self, BENCHMARK, BOTO3, MINIO};
@@ -46,6 +46,37 @@ fn import_keeps_up_with_rclone_timed_soak() {
 #[test]
 fn import_is_lazy_and_stops_when_full() {
     scenario::run(&[BOTO3], scripts::python("import_lazy.py"));
+}
+
+#[test]
+fn the_commands_of_the_manual_move_a_store() {
+    scenario::run(&[BOTO3], scripts::python("move_manual.py"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn move_pauses_for_less_than_two_minutes_timed_soak() {
+    let objects = if Scale::Soak.is_small() {
+        3000
+    } else {
+        100_000
+    };
+    measure_move("pause", objects);
+}
+
+#[test]
+#[ignore = "soak test"]
+fn move_fetches_as_fast_as_an_import_timed_soak() {
+    let objects = if Scale::Soak.is_small() { 1000 } else { 20_000 };
+    measure_move("fetch", objects);
+}
+
+/// Runs a measurement of a move, which checks its times only in a benchmark.
+fn measure_move(what: &str, objects: usize) {
+    let is_benchmark = std::env::var_os(needs::BINDING_GOALS).is_some();
+    let goals = if is_benchmark { "goals" } else { "" };
+    let script = format!("move_speed.py {what} {objects} {goals}");
+    scenario::run(&[BOTO3, MINIO], scripts::benchmark(&script));
 }
 
 #[test]

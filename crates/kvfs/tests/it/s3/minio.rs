@@ -1,7 +1,7 @@
 //! kvfs as a replacement for MinIO.
 
 use anyhow::Result;
-use harness::scenario;
+use harness::{Scale, scenario};
 use needs::Need;
 
 use crate::scripts::{self, BOTO3, MINIO};
@@ -243,9 +243,11 @@ fn a_copy_that_root_prepares_belongs_to_the_user_of_minio() {
 
 #[test]
 #[ignore = "soak test"]
-fn the_printed_steps_move_a_real_cluster_soak() {
+fn the_printed_steps_move_a_full_cluster_soak() {
     let needs = [BOTO3, MINIO, Need::Namespaces, Need::Mounts];
-    scenario::run(&needs, scripts::python("minio_side_by_side.py namespaces"));
+    let drive_mib = if Scale::Soak.is_small() { 256 } else { 512 };
+    let script = format!("minio_side_by_side.py {drive_mib} namespaces");
+    scenario::run(&needs, scripts::python(&script));
 }
 
 #[test]

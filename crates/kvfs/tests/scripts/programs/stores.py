@@ -23,9 +23,9 @@ LOCKS = ["ObjectLockMode", "ObjectLockRetainUntilDate"]
 class Store:
     """The address of a store, and a key for it."""
 
-    def __init__(self, url, key, secret, region="us-east-1"):
+    def __init__(self, url, key, secret, region="us-east-1", **settings):
         self.url, self.key, self.secret, self.region = url, key, secret, region
-        config = Config(region_name=region, max_pool_connections=16, signature_version="s3v4")
+        config = Config(region_name=region, max_pool_connections=16, signature_version="s3v4", **settings)
         self.s3 = boto3.client(
             "s3", endpoint_url=url, aws_access_key_id=key, aws_secret_access_key=secret, config=config
         )

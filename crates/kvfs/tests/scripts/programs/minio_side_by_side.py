@@ -31,8 +31,6 @@ VARIABLES = dict(
     MINIO_CALLHOME_ENABLE="off",
     MINIO_BROWSER="off",
     MINIO_CI_CD="1",
-    # By default, MinIO releases the space of deleted objects every five minutes.
-    MINIO_API_DELETE_CLEANUP_INTERVAL="2s",
     KVFS_RESERVE_BYTES=str(RESERVE_BYTES),
 )
 HOSTS = {f"minio{nth}": Place() for nth in range(1, 4)}
@@ -76,6 +74,16 @@ def stop(servers):
 
 def used_shares():
     return [shutil.disk_usage(drive).used / DRIVE_BYTES for drive in DRIVES]
+
+
+def empty_trash():
+    """Releases the space of deleted objects, as MinIO does every five minutes.
+
+    Its setting `delete_cleanup_interval` has no effect on a server that has just started.
+    """
+    entries = [entry for drive in DRIVES for entry in Path(drive, ".minio.sys/tmp/.trash").glob("*")]
+    # MinIO may be removing the same entries.
+    subprocess.run(["rm", "-rf", *entries], check=False)
 
 
 def fill(minio):
@@ -171,6 +179,7 @@ def main():
 
     def read_status():
         application.check()
+        empty_trash()
         found = json.loads(operate("kvfs status --output json"))
         Path("status.log").write_text(json.dumps([found["moves"], found["warnings"], used_shares()]))
         return found
@@ -203,7 +212,7 @@ def main():
     until_fetched(read_status)
 
     # The delete of `k` has kept `k/below`, which MinIO lists from then on.
-    advice = until(lambda: re.search(r"`(kvfs import [^`]*s3://hidden'?)`", json.dumps(read_status())))
+    advice = until(lambda: re.search(r"`(kvfs import [^`]* --keep-times s3://hidden)`", json.dumps(read_status())))
     assert list(old.contents("hidden", False)) == ["k/below"] and MAY_END not in operate("kvfs status")
     operate(advice[1])
     until(lambda: read_status() and versions_in(old) == {"vault/kept": 1, "vault/held": 1, "vault/mixed": 2})

@@ -5,6 +5,7 @@ mod authors;
 mod brokers;
 mod bucket_rules;
 mod compression;
+mod imports;
 mod moves;
 mod policy_claim;
 mod replicas;
@@ -47,7 +48,7 @@ pub fn store(to: &Path) {
         requests.extend(write_name_tombstones(&store));
         requests.push(policy_claim::write(&store));
         requests.extend(write_further_rules(&store));
-        requests.extend(write_imported(&store));
+        requests.extend(imports::write(&store));
         requests.extend(replicas::write(&store));
         requests.extend(write_website_and_operator(&store));
         write_sign_out(&store);
@@ -594,44 +595,6 @@ fn write_further_rules(store: &RoleCluster) -> Vec<Request> {
         ["GET further?lifecycle", "GET further?uploads"].map(|request| owner.later(request)),
     );
     requests
-}
-
-/// Writes what comes from MinIO: a key with a policy and an `@`, and versions with their own times.
-fn write_imported(store: &RoleCluster) -> Vec<Request> {
-    let owner = User::create(store, "moved");
-    let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-    owner.send("PUT moved", &[], "");
-    owner.send("PUT moved?versioning", &[], enabled);
-    for (line, time) in [
-        ("PUT moved/shown", "1000000000000"),
-        ("PUT moved/hidden", "1000000001000"),
-        ("DELETE moved/deleted", "1000000002000"),
-    ] {
-        let source = [
-            ("x-amz-kvfs-source", time),
-            ("x-amz-kvfs-source-time", time),
-        ];
-        owner.send(line, &source, "");
-    }
-
-    let policy =
-        r#"{"Statement":{"Effect":"Allow","Action":"*","Resource":"arn:aws:s3:::moved/s*"}}"#;
-    let key = "KvfsAccessKeyId=ann@job&KvfsSecretAccessKey=of-a-user";
-    for form in [
-        "CreateUser&UserName=ann",
-        "AttachUserPolicy&UserName=ann&PolicyArn=arn:aws:iam::aws:policy/ObjectReadAccess",
-        &format!("CreateAccessKey&UserName=ann&{key}&Description=job&KvfsPolicy={policy}"),
-    ] {
-        owner.send("POST ", &[], &format!("Action={form}"));
-    }
-    let key = ("ann@job".into(), "of-a-user".into());
-    let job = User { store, key };
-    vec![
-        owner.later("GET moved?versions"),
-        job.later("GET moved/shown"),
-        job.later("GET moved/hidden"),
-        job.later("PUT moved/shown"),
-    ]
 }
 
 /// Writes a history with a limit in bytes, a restore that has encrypted, and a forgotten key.

@@ -171,6 +171,22 @@ impl Cluster {
         self.0.ports.clone()
     }
 
+    /// Lets the machines reach a host outside of the cluster, such as another store. `host` returns
+    /// the connector for a machine. No fault of the network hits these connections.
+    pub fn add_host(
+        &self,
+        address: &str,
+        host: impl Fn(ProcessId) -> Arc<dyn Connector> + Send + Sync + 'static,
+    ) {
+        let mut hosts = self.0.ports.hosts.lock();
+        hosts.insert(address.into(), Arc::new(host));
+    }
+
+    /// Returns the number of reads about moves that gateways have sent by direct calls.
+    pub fn reads_about_moves(&self) -> usize {
+        self.0.directory.reads_about_moves.load(Ordering::Relaxed)
+    }
+
     /// Changes the settings for the next start of a machine.
     pub fn configure(&self, who: ProcessId, change: impl FnOnce(&mut Config)) {
         self.0.configs.lock().entry(who).and_modify(change);
@@ -582,6 +598,7 @@ impl Drop for Parts {
             self.power.mounts(who).mend();
             self.directory.remove(who);
         }
+        self.ports.hosts.lock().clear();
     }
 }
 

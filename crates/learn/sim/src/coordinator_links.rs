@@ -66,6 +66,7 @@ impl Links {
             _ => return Err(no_reply(false, "connection refused")),
         };
 
+        self.directory.count(&request);
         let request = self.directory.tamper(request);
         let again = request.clone();
         // Limit the wait, because a leader without a majority cannot respond.

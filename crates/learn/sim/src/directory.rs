@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use api::reads::Read;
 use api::rpc::MetaRequest;
 use api::{ChunkStore, Metadata};
 use bootstrap::Secret;
@@ -35,6 +36,7 @@ pub struct Directory {
     running: Mutex<BTreeMap<ProcessId, (Handle, Arc<Process>)>>,
     /// The coordinator that responded last.
     leader: AtomicUsize,
+    pub(crate) reads_about_moves: AtomicUsize,
 
     /// The names of the data nodes, by the ids under which the metadata has registered them.
     pub(crate) registry: Mutex<BTreeMap<NodeId, String>>,
@@ -60,6 +62,7 @@ impl Directory {
             coordinators: options.coordinators,
             running: Mutex::default(),
             leader: AtomicUsize::new(0),
+            reads_about_moves: AtomicUsize::new(0),
             registry: Mutex::default(),
             clients: (0..2).map(client).collect(),
             endless: Process::new(false),
@@ -181,6 +184,15 @@ impl Directory {
     /// Returns the injected bug.
     pub fn planted(&self) -> Option<InjectedBug> {
         *self.plant.lock()
+    }
+
+    /// Counts a request that has reached a coordinator.
+    pub(crate) fn count(&self, request: &MetaRequest) {
+        if let MetaRequest::Read(Read::Moving(_)) | MetaRequest::KeyedRead(Read::Moving(_)) =
+            request
+        {
+            self.reads_about_moves.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     /// Changes a request to the coordinator according to the injected bug.

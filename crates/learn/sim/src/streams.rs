@@ -21,7 +21,8 @@ use futures_util::{StreamExt, stream};
 use platform::sync::Mutex;
 use server::Listen;
 use tokio::io::{
-    AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf, duplex, split,
+    AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf, copy_bidirectional,
+    duplex, split,
 };
 use tokio::sync::mpsc;
 
@@ -38,9 +39,16 @@ const BACKLOG: usize = 4096;
 /// The address of clients outside of the cluster.
 const OUTSIDE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
 
-/// The listeners of all machines, each under the name and under the IP address of its machine.
+/// Returns the connector with which a machine reaches a host outside of the cluster.
+type Host = dyn Fn(ProcessId) -> Arc<dyn Connector> + Send + Sync;
+
+/// The addresses that accept connections.
 #[derive(Default)]
-pub(crate) struct Ports(Mutex<BTreeMap<String, Port>>);
+pub(crate) struct Ports {
+    /// The listeners of all machines, each under the name and under the IP address of its machine.
+    listeners: Mutex<BTreeMap<String, Port>>,
+    pub hosts: Mutex<BTreeMap<String, Arc<Host>>>,
+}
 
 #[derive(Clone)]
 struct Port {
@@ -53,7 +61,7 @@ impl Ports {
     /// Returns the client's end of a new connection, and the machine at its other end.
     fn open(&self, address: &str, client: IpAddr) -> io::Result<(DuplexStream, ProcessId)> {
         let refused = ErrorKind::ConnectionRefused;
-        let ports = self.0.lock();
+        let ports = self.listeners.lock();
         let port = ports
             .get(address)
             .filter(|port| !port.process.is_over())
@@ -102,7 +110,7 @@ impl Listen for Streams {
             backlog,
         };
 
-        let mut ports = self.ports.0.lock();
+        let mut ports = self.ports.listeners.lock();
         ports.insert(format!("{}:{}", self.from, address.port()), port.clone());
         ports.insert(address.to_string(), port);
         let connections = stream::poll_fn(move |context| connections.poll_recv(context));
@@ -123,8 +131,19 @@ impl Connector for Streams {
             .lock()
             .entry(self.from)
             .or_default() += 1;
+        let (client_end, mut near) = duplex(PIPE_BYTES);
+        let host = self.ports.hosts.lock().get(address).cloned();
+        if let Some(host) = host {
+            let connector = host(self.from);
+            let mut far = connector.connect(address).await?;
+            self.process.spawn(async move {
+                // After an error, dropping both ends breaks the connection.
+                copy_bidirectional(&mut near, &mut far).await.ok();
+            });
+            return Ok(Box::new(client_end));
+        }
+
         let (far, to) = self.ports.open(address, self.from.ip())?;
-        let (client_end, near) = duplex(PIPE_BYTES);
         let link = Link {
             network: self.network.clone(),
             from: self.from,

@@ -15,6 +15,8 @@ const EXCLUSIVE: &[(&str, &str)] = &[
     ("all copies and shards exist", "but not of server"),
     ("data      safe",              "a copy or shard is missing"),
     ("data      safe",              "lack copies"),
+    ("data      safe",              "only at the source"),
+    ("data      safe",              "still read from"),
     ("data      unreadable",        "can read and write"),
     ("data      unreadable",        "no data is lost"),
     ("data      unreadable",        " left at "),

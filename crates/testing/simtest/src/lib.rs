@@ -31,7 +31,7 @@ pub mod metadata_restore;
 pub mod model;
 pub mod notes;
 pub mod operator;
-mod panics;
+pub mod panics;
 pub mod rebuild_run;
 pub mod repair_run;
 pub mod requests;

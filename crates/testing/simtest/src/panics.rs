@@ -19,7 +19,7 @@ enum Scenario {
 }
 
 /// Runs `scenario` and returns its result, or the first panic on this thread.
-pub(crate) fn caught<T>(scenario: impl FnOnce() -> T) -> Result<T, String> {
+pub fn caught<T>(scenario: impl FnOnce() -> T) -> Result<T, String> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let others = take_hook();

@@ -23,6 +23,7 @@ mod master_keys;
 mod memory;
 mod metadata_drives;
 mod moved_disks;
+mod moving_in;
 mod outdated_metadata;
 mod phases;
 mod possible_losses;

@@ -1,8 +1,9 @@
 //! The queue between the callers of `publish` and the task of a target.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use api::broker::Message;
+use api::broker::{Message, PublishError};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -21,15 +22,18 @@ pub(crate) struct Job {
     pub message: Message,
     /// When the caller stops waiting.
     pub deadline: Instant,
-    reply: Option<oneshot::Sender<Result<(), String>>>,
+    /// What the caller reports at the deadline, if the task knows more than [`late`] says.
+    pub timeout_error: Arc<OnceLock<PublishError>>,
+    reply: Option<oneshot::Sender<Result<(), PublishError>>>,
 }
 
 impl Job {
-    pub fn new(message: Message) -> (Self, oneshot::Receiver<Result<(), String>>) {
+    pub fn new(message: Message) -> (Self, oneshot::Receiver<Result<(), PublishError>>) {
         let (reply, result) = oneshot::channel();
         let job = Self {
             message,
             deadline: Instant::now() + TIMEOUT,
+            timeout_error: Arc::default(),
             reply: Some(reply),
         };
         (job, result)
@@ -42,6 +46,11 @@ impl Job {
 
     /// Gives the caller its result, unless it has one already or was cancelled.
     pub fn finish(&mut self, result: Result<(), String>) {
+        self.finish_with(result.map_err(PublishError::Failed));
+    }
+
+    /// Like [`Self::finish`], for any kind of error.
+    pub fn finish_with(&mut self, result: Result<(), PublishError>) {
         if let Some(reply) = self.reply.take() {
             // A caller that was cancelled sends the event again later.
             reply.send(result).ok();

@@ -4,7 +4,8 @@
 //! [`Publisher::publish`] only queues a job for that task and waits for the result. So cancelling a
 //! call never leaves half a frame on a connection, and concurrent calls share their round trips.
 //!
-//! A task connects only for a job. It ends after 30 s without one, or when its target changes.
+//! A task connects only for a job, and closes its connections after 30 s without one. It ends when
+//! it has nothing more to remember, or when its target changes.
 
 mod amqp;
 mod dial;
@@ -14,13 +15,12 @@ mod kafka;
 mod mock;
 #[cfg(test)]
 mod tests;
-mod wire;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use api::broker::{Broker, BrokerAddress, Message, Publisher};
+use api::broker::{Broker, BrokerAddress, Message, PublishError, Publisher};
 use async_trait::async_trait;
 use client::Connector;
 use platform::sync::Mutex;
@@ -103,18 +103,29 @@ impl Brokers {
 
 #[async_trait]
 impl Publisher for Brokers {
-    async fn publish(&self, target: &str, broker: &Broker, message: Message) -> Result<(), String> {
+    async fn publish(
+        &self,
+        target: &str,
+        broker: &Broker,
+        message: Message,
+    ) -> Result<(), PublishError> {
         let (mut job, result) = Job::new(message);
-        let deadline = job.deadline;
+        let (deadline, timeout_error) = (job.deadline, job.timeout_error.clone());
         let published = async {
             // An idle task can close its queue at any moment. The next attempt starts a new task.
             while let Err(returned) = self.queue(target, broker).send(job).await {
                 job = returned.0;
             }
-            let stopped = |_| "the target changed while the event was being sent".to_owned();
-            result.await.map_err(stopped)?
+            let stopped = "the target changed while the event was being sent";
+            result
+                .await
+                .map_err(|_| PublishError::Failed(stopped.to_owned()))?
         };
-        timeout_at(deadline, published).await.map_err(|_| late())?
+        let result = timeout_at(deadline, published).await;
+        result.map_err(|_| {
+            let known = timeout_error.get().cloned();
+            known.unwrap_or_else(|| PublishError::Failed(late()))
+        })?
     }
 
     async fn test(&self, broker: &Broker) -> Result<(), String> {

@@ -9,6 +9,7 @@
 use std::path::Path;
 
 use anyhow::{Result, bail};
+use bootstrap::shell::quote;
 use domain::redundancy::StoreRedundancy;
 
 use super::Variables;
@@ -117,8 +118,8 @@ impl Installation<'_> {
             setting = self.list.setting(),
             new_list = Vec::from_iter(new_list).join(" "),
             cluster_port = cluster_port.unwrap_or_default(),
-            client = quoted(&format!("{first_drive}/{ON_DISK}/client.toml")),
-            user = quoted(user.as_deref().unwrap_or("ROOT_USER")),
+            client = quote(&format!("{first_drive}/{ON_DISK}/client.toml")),
+            user = quote(user.as_deref().unwrap_or("ROOT_USER")),
         );
         for note in self.notes() {
             text += &format!("{note}.\n");
@@ -207,11 +208,6 @@ fn about_parity(parity: Option<Parity>) -> Vec<String> {
             .into(),
     );
     notes
-}
-
-/// Returns `text` as one word of a shell.
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 fn moved_port(port: u16) -> u16 {

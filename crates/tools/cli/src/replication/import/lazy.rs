@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use admin_api::buckets::history::{NewTarget, Target};
 use admin_api::endpoints::{MOVES, PUT_TARGET, TARGETS};
 use anyhow::{Context, Result, bail, ensure};
+use bootstrap::shell::quote;
 use domain::moving::MoveState;
 use iam::targets::SiteAddress;
 use transfer::originals::target_url;
@@ -134,11 +135,11 @@ pub(super) fn check_address(state: &MoveState, source: &Remote) -> Result<()> {
     let address = SiteAddress::parse(url).map_or_else(|| url.to_string(), |site| site.endpoint);
     bail!(WrongUsage(format!(
         "the bucket {} moves from {}, so give --from that address. If the source has got a new \
-         address, first run `kvfs target add {} '{}' --key-file FILE`. Nothing was changed",
+         address, first run `kvfs target add {} {} --key-file FILE`. Nothing was changed",
         state.bucket,
         OneLine(address),
         state.source,
-        target_url(source)
+        quote(&target_url(source))
     )))
 }
 

@@ -1,5 +1,8 @@
 //! The attributes of an object that both a server and a copying client interpret.
 
+pub mod authors;
+pub mod moving;
+
 use std::borrow::Cow;
 
 /// Names the version in another store from which a version was copied.

@@ -55,7 +55,7 @@ pub struct ChangeJson {
     /// If the change is a restore: the `state` of the object that it has brought back, or `0` if it
     /// has deleted the key.
     pub restored: Option<String>,
-    /// [Who](crate::authors) has made the change.
+    /// [Who](crate::attributes::authors) has made the change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<String>,
 }

@@ -2,7 +2,6 @@
 
 pub mod address;
 pub mod attributes;
-pub mod authors;
 pub mod changes;
 pub mod checksum;
 pub mod chunked;
@@ -14,7 +13,6 @@ pub mod form;
 #[cfg(test)]
 mod fuzz;
 pub mod hashing;
-pub mod moving;
 pub mod operation;
 pub mod pattern;
 pub mod plans;

@@ -520,7 +520,8 @@ pub(crate) fn add_cors(response: &mut Response, allowed: Option<Vec<(&'static st
 /// allow a shared cache to store even the response to a signed request.
 fn keep_author_private(response: &mut Response) {
     let headers = response.headers_mut();
-    if headers.contains_key(const { HeaderName::from_static(s3_wire::authors::HEADER) }) {
+    if headers.contains_key(const { HeaderName::from_static(s3_wire::attributes::authors::HEADER) })
+    {
         headers.append(header::VARY, HeaderValue::from_static("Authorization"));
         headers.append(
             header::VARY,

@@ -18,8 +18,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, Method, StatusCode, header};
 use md5::{Digest, Md5};
 use platform::sync::Mutex;
+use s3_wire::attributes::moving::SourcePart;
 use s3_wire::checksum::{Algorithm, StoredChecksum};
-use s3_wire::moving::SourcePart;
 
 use crate::encryption::Encryption;
 use crate::error::{Result, TransferError};

@@ -7,8 +7,8 @@
 use client::bare_etag;
 use http::{HeaderMap, Method};
 use s3_wire::attributes::STORAGE_CLASS;
+use s3_wire::attributes::moving::{RemoteContent, SourcePart};
 use s3_wire::checksum::StoredChecksum;
-use s3_wire::moving::{RemoteContent, SourcePart};
 
 use crate::content::{NewCopy, object_checksum};
 use crate::error::{Result, TransferError};

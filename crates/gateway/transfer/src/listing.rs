@@ -381,7 +381,9 @@ fn version(element: &Element<'_>, wants_labels: bool) -> Parsed<Version> {
         listed: Properties::in_list(element)?,
         content_type: content_type.map(|field| field.text.to_string()),
         labels: labels.transpose()?,
-        author: element.text_of(s3_wire::authors::ELEMENT)?.map(Into::into),
+        author: element
+            .text_of(s3_wire::attributes::authors::ELEMENT)?
+            .map(Into::into),
         ambiguous_until: None,
         verdict: None,
     })

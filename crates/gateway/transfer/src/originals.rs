@@ -10,7 +10,7 @@ use domain::change::moving::Adoption;
 use domain::moving::freeing::Verdicts;
 use domain::moving::{MAX_BATCH, SourceVersion};
 use http::Method;
-use s3_wire::moving::NewMove;
+use s3_wire::attributes::moving::NewMove;
 use serde::Serialize;
 
 use crate::error::{Result, TransferError};

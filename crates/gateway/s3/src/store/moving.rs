@@ -7,8 +7,8 @@ use domain::change::{Change, Precondition};
 use domain::moving::freeing::Verdicts;
 use domain::moving::{RemotePart, SourceVersion};
 use domain::record::ObjectName;
+use s3_wire::attributes::moving::RemoteContent;
 use s3_wire::error::Result;
-use s3_wire::moving::RemoteContent;
 
 use super::attributes::{encode_checksum, stored_etag};
 use super::objects::{new_version, stored, with_stored_tags};

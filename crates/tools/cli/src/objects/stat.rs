@@ -10,7 +10,7 @@ use clap::Args;
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
 use http::HeaderMap;
-use s3_wire::authors;
+use s3_wire::attributes::authors;
 use serde::Serialize;
 
 use crate::objects::api::client;

@@ -1,5 +1,5 @@
-//! Shows the [authors](s3_wire::authors) of objects and changes to the administrator and to
-//! operators.
+//! Shows the [authors](s3_wire::attributes::authors) of objects and changes to the administrator
+//! and to operators.
 //!
 //! Their keys also sign for others: in presigned URLs, and in proxies, mirrors and replication
 //! rules. So a request gets authors only if it asks for them, and is no link.

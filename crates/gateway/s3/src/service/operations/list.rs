@@ -335,7 +335,7 @@ fn versions(
     let mut authors = authors.into_iter();
     let mut write_author = |xml: &mut XmlWriter| {
         if let Some(author) = authors.next().flatten() {
-            xml.text(s3_wire::authors::ELEMENT, author);
+            xml.text(s3_wire::attributes::authors::ELEMENT, author);
         }
     };
     Ok(XmlWriter::document(

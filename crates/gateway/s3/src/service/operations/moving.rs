@@ -12,8 +12,8 @@ use axum::response::Response;
 use iam::ADMIN;
 use iam::access::Caller;
 use iam::access::acl::Permission;
+use s3_wire::attributes::moving::{NewMove, RemoteContent};
 use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::moving::{NewMove, RemoteContent};
 use serde::de::DeserializeOwned;
 
 use super::objects::stored_response;

@@ -10,7 +10,7 @@ use axum::response::Response;
 use domain::record::ObjectName;
 use futures_util::StreamExt;
 use iam::access::acl::Permission;
-use s3_wire::authors;
+use s3_wire::attributes::authors;
 use s3_wire::encryption::TARGET;
 use s3_wire::error::{Code, Result, S3Error};
 use s3_wire::operation::Operation;

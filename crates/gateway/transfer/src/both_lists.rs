@@ -40,17 +40,7 @@ impl<'a> BothLists<'a> {
         let transfer = &job.transfer;
         let mut source = Listing::new(&transfer.source, &job.bucket, prefix, job.has_versions);
         let mut target = Listing::new(&transfer.target, &job.bucket, prefix, job.has_versions);
-        let theirs = match source.next().await {
-            // `metadata` is an extension of MinIO that adds tags and locks to a list. Some stores
-            // refuse that parameter, so list again without it.
-            Err(error)
-                if error.is_unsupported() || error.status().is_some_and(|status| status == 400) =>
-            {
-                source.wants_metadata = false;
-                source.next().await?
-            }
-            first => first?,
-        };
+        let theirs = source.next_in_source().await?;
         let ours = match target.next().await {
             Err(error) if error.is_not_found() && transfer.options.only_compares => None,
             first => first?,

@@ -555,7 +555,7 @@ impl Job {
     }
 }
 
-pub(crate) fn checksum(headers: &HeaderMap) -> Option<(Algorithm, &str)> {
+fn checksum(headers: &HeaderMap) -> Option<(Algorithm, &str)> {
     Algorithm::ALL
         .into_iter()
         .find_map(|algorithm| Some((algorithm, text(headers, algorithm.header())?)))

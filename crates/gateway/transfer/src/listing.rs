@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 
 use api::headers::{WANT_AUTHOR, WANT_EXACT_TIMES};
 use domain::timestamp::{parse_http_date, parse_rfc3339_ms};
-use http::{HeaderMap, Method};
+use http::{HeaderMap, Method, StatusCode};
 use s3_wire::attributes::SourceMark;
 use s3_wire::error::Result as Parsed;
 use s3_wire::query::{decode, encode};
@@ -139,6 +139,21 @@ impl Listing {
             .collect();
         versions.reverse();
         Ok(Some((key, versions)))
+    }
+
+    /// Does the same as [`Self::next`], and goes on without the parameter `metadata` if the store
+    /// takes that for a bad request. Do not use it for the target of an import, whose copies would
+    /// seem to have no marks.
+    pub async fn next_in_source(&mut self) -> Result<Option<Entry>> {
+        match self.next().await {
+            Err(error)
+                if self.wants_metadata && error.status() == Some(StatusCode::BAD_REQUEST) =>
+            {
+                self.wants_metadata = false;
+                self.next().await
+            }
+            entry => entry,
+        }
     }
 
     async fn read_page(&mut self) -> Result<()> {

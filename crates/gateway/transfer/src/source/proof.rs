@@ -14,9 +14,8 @@ use domain::id::{hex, unhex};
 use http::HeaderMap;
 use s3_wire::checksum::{Algorithm, Checksum, Hasher};
 
-use crate::content::checksum;
+use crate::content::object_checksum;
 use crate::parts::{is_hashed, is_md5, tag_of_parts};
-use crate::remote::text;
 
 /// The digest with which the source vouches for an original.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,19 +57,19 @@ impl Proof {
             return Self::Etag(etag.to_ascii_lowercase());
         }
 
-        let Some((algorithm, value)) = checksum(headers) else {
-            return Self::Nothing;
-        };
-        let is_composite =
-            value.contains('-') || text(headers, "x-amz-checksum-type") == Some("COMPOSITE");
-        let (value, summed_parts) = value.split_once('-').unwrap_or((value, count.as_str()));
-        match Checksum::parse(algorithm, value) {
-            Some(sum) if is_composite && summed_parts == count => Self::Composite(sum),
-            Some(sum) if !is_composite && (parts == 1 || algorithm.can_be_full()) => {
-                Self::Full(sum)
-            }
-            _ => Self::Nothing,
+        Self::of_checksum(headers, parts).unwrap_or(Self::Nothing)
+    }
+
+    fn of_checksum(headers: &HeaderMap, parts: usize) -> Option<Self> {
+        let whole = object_checksum(headers)?;
+        if whole.is_composite {
+            // A checksum of another number of parts keeps its suffix, and so is invalid.
+            let value = whole.value.strip_suffix(&format!("-{parts}"));
+            let sum = Checksum::parse(whole.algorithm, value.unwrap_or(&whole.value));
+            return sum.map(Self::Composite);
         }
+        let sum = Checksum::parse(whole.algorithm, &whole.value)?;
+        (parts == 1 || whole.algorithm.can_be_full()).then_some(Self::Full(sum))
     }
 
     /// Begins the digest of a part.

@@ -305,6 +305,24 @@ async fn damaged_bytes_never_arrive_completely() {
 }
 
 #[tokio::test]
+async fn a_source_that_refuses_a_list_with_metadata_is_listed_without() {
+    let page = "<ListBucketResult><IsTruncated>false</IsTruncated><Contents><Key>k</Key>\
+                <Size>9</Size><LastModified>2020-01-01T00:00:00Z</LastModified></Contents>\
+                </ListBucketResult>";
+    let (source, script) = scripted(vec![
+        response(200, "", "<VersioningConfiguration/>"),
+        error(400, "InvalidArgument"),
+        response(200, "", page),
+    ]);
+    let mut list = source.list("b").await.unwrap();
+    assert_eq!(list.next_key().await.unwrap().unwrap()[0].key, "k");
+
+    let requests = script.requests.lock().clone();
+    let has_metadata = requests.iter().map(|head| head.contains("metadata=true"));
+    assert_eq!(Vec::from_iter(has_metadata), [false, true, false]);
+}
+
+#[tokio::test]
 async fn rules_are_absent_only_if_the_source_says_so() {
     let none = || error(404, "NoSuchLifecycleConfiguration");
     let hidden = SourceRules {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use domain::moving::{SourceError, SourceVersion};
 
-use super::{Source, SourceResult, failure, status_of};
+use super::{Source, SourceResult, failure};
 use crate::listing::Listing;
 use crate::settings::versioning;
 
@@ -51,14 +51,7 @@ impl Versions {
 
     /// Returns the versions of the next key, the oldest first. `None` at the end.
     pub async fn next_key(&mut self) -> SourceResult<Option<Vec<SourceVersion>>> {
-        let entry = match self.listing.next().await {
-            // Some stores refuse the parameter `metadata`, which is an extension of MinIO.
-            Err(error) if self.listing.wants_metadata && status_of(&error) == Some(400) => {
-                self.listing.wants_metadata = false;
-                self.listing.next().await
-            }
-            entry => entry,
-        };
+        let entry = self.listing.next_in_source().await;
         let Some((key, versions)) = entry.map_err(|error| failure(&error))? else {
             return Ok(None);
         };

@@ -3,6 +3,8 @@
 //!
 //! If the source's ETag or checksum confirms the bytes, one read is enough. Otherwise two reads
 //! must agree. The first of them is only hashed, because an upload cannot pause for a second read.
+//! Bytes that contradict the source's digest are stored too, and logged: they are all that the
+//! source has, so its original can be freed without a loss.
 //!
 //! A body with parts is stored part by part, each with its digest, so that any gateway can continue
 //! it. Readers see these *staged* parts only once all of them are verified and joined.
@@ -98,16 +100,30 @@ impl Fetch {
             reading = self.read(source, 0..size).await?;
         }
 
-        let first = reading.digest(Proof::Nothing.digester()).await?;
+        // The last read gets the digests of the proof too, because the first may have been damaged.
+        let first = reading.digest(proof.digester()).await?;
         let reading = self.read(source, 0..size).await?;
-        let digester = first.digester();
-        let agrees = move |second: Digest| second.agrees_with(&first);
-        self.complete(reading, digester, Box::new(agrees)).await?;
-        if proof != Proof::Nothing {
+        let digester = proof.digester();
+        let agrees = move |second: Digest| {
+            let agrees = second.agrees_with(&first);
+            if agrees {
+                self.log_contradiction(&proof, &[(second, size)]);
+            }
+            agrees
+        };
+        self.complete(reading, digester, Box::new(agrees)).await
+    }
+
+    /// Warns if the parts on which two reads agree do not match the source's own digest. Call it
+    /// before the commit, so that no crash can keep the object out of the log.
+    fn log_contradiction(&self, proof: &Proof, parts: &[(Digest, u64)]) {
+        if proof.is_binding() && !proof.confirms(parts) {
+            let original = &self.body.version;
             tracing::warn!(bucket = %self.body.bucket, key = ?original.key,
-                "a fetched object did not match its ETag or checksum; two further reads agreed");
+                source_version = ?original.listed_id(), parts = parts.len(),
+                "an object does not match its ETag or checksum at the source, which sends the same \
+                 bytes in each read; storing them as they are");
         }
-        Ok(())
     }
 
     /// Stores all bytes of the body, if `accept` agrees to their digest.
@@ -179,9 +195,10 @@ impl Fetch {
         let digest = |staged: &Staged| (staged.digest.clone(), length_of(&staged.part));
         let digests = Vec::from_iter(staged.iter().map(digest));
         if !proof.confirms(&digests) {
-            let confirm = move |staged: Staged| self.read_again(source, staged);
+            let confirm = move |staged: Staged| self.read_again(source, staged, proof);
             let confirming = stream::iter(staged).map(confirm);
             staged = confirming.buffered(PARTS_AT_ONCE).try_collect().await?;
+            self.log_contradiction(proof, &Vec::from_iter(staged.iter().map(digest)));
         }
 
         self.check_lease()?;
@@ -197,11 +214,12 @@ impl Fetch {
         &'a self,
         source: &'a Source,
         staged: Staged,
+        proof: &'a Proof,
     ) -> BoxFuture<'a, Result<Staged>> {
         Box::pin(async move {
             let stream = self.gateway.take_stream().await;
             let reading = self.read(source, staged.part.range.clone()).await?;
-            let second = reading.digest(staged.digest.digester()).await?;
+            let second = reading.digest(proof.digester()).await?;
             drop(stream);
             if second.agrees_with(&staged.digest) {
                 return Ok(staged);
@@ -209,8 +227,7 @@ impl Fetch {
 
             // Either read may be the damaged one. A third read replaces the first, if it agrees
             // with the second.
-            let digester = second.digester();
-            self.stage(source, staged.part, digester, Some(second))
+            self.stage(source, staged.part, proof.digester(), Some(second))
                 .await
         })
     }

@@ -148,7 +148,12 @@ pub(crate) fn part_count(etag: &str) -> Option<u64> {
 
 /// Returns whether the ETag can be a hash of the content. With some encryption it is not.
 pub(crate) fn is_hashed(headers: &HeaderMap) -> bool {
-    text(headers, "x-amz-server-side-encryption").is_none_or(|algorithm| algorithm == "AES256")
+    encryption_of(headers).is_none_or(|algorithm| algorithm == "AES256")
+}
+
+/// Returns the server-side encryption that a store reports for an object.
+pub(crate) fn encryption_of(headers: &HeaderMap) -> Option<&str> {
+    text(headers, "x-amz-server-side-encryption")
 }
 
 pub(crate) fn written(headers: &HeaderMap) -> Written {

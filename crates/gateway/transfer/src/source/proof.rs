@@ -15,13 +15,15 @@ use http::HeaderMap;
 use s3_wire::checksum::{Algorithm, Checksum, Hasher};
 
 use crate::content::object_checksum;
-use crate::parts::{is_hashed, is_md5, tag_of_parts};
+use crate::parts::{encryption_of, is_hashed, is_md5, tag_of_parts};
 
 /// The digest with which the source vouches for an original.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proof {
     /// An ETag that looks like the MD5 of the content, or like that of the MD5s of its parts.
     Etag(String),
+    /// Such an ETag of an object with SSE-S3. Only some stores derive it from the plaintext.
+    EncryptedEtag(String),
     /// The checksum of all bytes.
     Full(Checksum),
     /// The checksum of the checksums of the parts.
@@ -51,13 +53,17 @@ impl Proof {
     /// Returns the proof for an original with this ETag and these headers, which is read in this
     /// number of parts.
     pub fn of(etag: &str, headers: &HeaderMap, parts: usize) -> Self {
-        let count = parts.to_string();
         let (hash, tagged_parts) = etag.split_once('-').unwrap_or((etag, "1"));
-        if is_hashed(headers) && tagged_parts == count && unhex(hash, &mut [0; 16]) {
-            return Self::Etag(etag.to_ascii_lowercase());
+        let may_be_hash =
+            is_hashed(headers) && tagged_parts == parts.to_string() && unhex(hash, &mut [0; 16]);
+        if may_be_hash && encryption_of(headers).is_none() {
+            return Self::Etag(etag.into());
         }
-
-        Self::of_checksum(headers, parts).unwrap_or(Self::Nothing)
+        match Self::of_checksum(headers, parts) {
+            Some(proof) => proof,
+            None if may_be_hash => Self::EncryptedEtag(etag.into()),
+            None => Self::Nothing,
+        }
     }
 
     fn of_checksum(headers: &HeaderMap, parts: usize) -> Option<Self> {
@@ -72,10 +78,15 @@ impl Proof {
         (parts == 1 || whole.algorithm.can_be_full()).then_some(Self::Full(sum))
     }
 
+    /// Returns whether the source contradicts itself if its bytes do not match.
+    pub fn is_binding(&self) -> bool {
+        !matches!(self, Self::EncryptedEtag(_) | Self::Nothing)
+    }
+
     /// Begins the digest of a part.
     pub fn digester(&self) -> Digester {
         match self {
-            Self::Etag(_) => Digester::new(Hash::Md5, None),
+            Self::Etag(_) | Self::EncryptedEtag(_) => Digester::new(Hash::Md5, None),
             Self::Full(sum) | Self::Composite(sum) => {
                 Digester::new(Hash::Sha256, Some(sum.algorithm()))
             }
@@ -86,7 +97,7 @@ impl Proof {
     /// Returns whether parts with these digests and lengths are the original.
     pub fn confirms(&self, parts: &[(Digest, u64)]) -> bool {
         match self {
-            Self::Etag(etag) => {
+            Self::Etag(etag) | Self::EncryptedEtag(etag) => {
                 let tags = Vec::from_iter(parts.iter().map(|part| part.0.hash.clone()));
                 tags.iter().all(|tag| is_md5(tag))
                     && (tags == [etag.as_str()] || tag_of_parts(&tags) == *etag)
@@ -127,16 +138,6 @@ impl Digest {
         }
     }
 
-    /// Begins a digest that can be compared with this one.
-    pub fn digester(&self) -> Digester {
-        let algorithm = if is_md5(&self.hash) {
-            Hash::Md5
-        } else {
-            Hash::Sha256
-        };
-        Digester::new(algorithm, None)
-    }
-
     /// Returns whether both digests are known to be of the same bytes.
     pub fn agrees_with(&self, other: &Self) -> bool {
         !self.hash.is_empty() && self.hash == other.hash
@@ -161,7 +162,8 @@ impl Digester {
         }
     }
 
-    pub(super) async fn add(&mut self, frame: &Bytes) {
+    /// Adds the next bytes.
+    pub async fn add(&mut self, frame: &Bytes) {
         self.hash.add(std::slice::from_ref(frame));
         if let Some(checksum) = &mut self.checksum {
             checksum.update(frame);
@@ -169,7 +171,8 @@ impl Digester {
         self.hash.catch_up().await;
     }
 
-    pub(super) async fn finish(self) -> Digest {
+    /// Returns the digest of all bytes.
+    pub async fn finish(self) -> Digest {
         let hasher = self.hash.finish().await;
         let hash = if self.algorithm == Hash::Md5 {
             hex(&hasher.finish::<16>())
@@ -188,6 +191,7 @@ mod tests {
     use super::*;
 
     const KMS: (&str, &str) = ("x-amz-server-side-encryption", "aws:kms");
+    const AES: (&str, &str) = ("x-amz-server-side-encryption", "AES256");
 
     /// The digests of `123456789`, and of its parts `1234` and `56789`, from Python.
     const MD5: &str = "25f9e794323b453885f5181f1b624d0b";
@@ -196,14 +200,18 @@ mod tests {
     const COMPOSITE: (&str, &str) = ("x-amz-checksum-crc32", "rBMwBw==-2");
     const SHA1: (&str, &str) = ("x-amz-checksum-sha1", "98O8HYCOBHMq32eZZczDTKeuNEE=");
 
-    /// Returns whether the proof accepts a content whose parts are separated by `|`. The digests
-    /// pass through their stored form.
-    async fn confirms(etag: &str, headers: &[(&'static str, &str)], content: &'static str) -> bool {
+    fn proof_of(etag: &str, headers: &[(&'static str, &str)], parts: usize) -> Proof {
         let mut found = HeaderMap::new();
         for (name, value) in headers {
             found.insert(*name, value.parse().unwrap());
         }
-        let proof = Proof::of(etag, &found, content.split('|').count());
+        Proof::of(etag, &found, parts)
+    }
+
+    /// Returns whether the proof accepts a content whose parts are separated by `|`. The digests
+    /// pass through their stored form.
+    async fn confirms(etag: &str, headers: &[(&'static str, &str)], content: &'static str) -> bool {
+        let proof = proof_of(etag, headers, content.split('|').count());
         let mut parts = Vec::new();
         for part in content.split('|') {
             let mut digester = proof.digester();
@@ -223,6 +231,7 @@ mod tests {
             ("the MD5 of parts",         OF_PARTS, vec![],               "1234|56789", true),
             ("wrongly guessed parts",    OF_PARTS, vec![],               "12345|6789", false),
             ("an ETag with SSE-KMS",     MD5,      vec![KMS],            "123456789",  false),
+            ("an ETag with SSE-S3",      MD5,      vec![AES],            "123456789",  true),
             ("a hash of all bytes",      MD5,      vec![KMS, SHA1],      "123456789",  true),
             ("such a hash, in parts",    OF_PARTS, vec![KMS, SHA1],      "1234|56789", false),
             ("a CRC in any parts",       MD5,      vec![CRC],            "12|345|6789", true),
@@ -237,16 +246,24 @@ mod tests {
         }
     }
 
+    #[test]
+    fn the_etag_of_an_encrypted_object_promises_nothing() {
+        assert!(proof_of(MD5, &[], 1).is_binding());
+        assert!(proof_of(MD5, &[AES, CRC], 1).is_binding());
+        assert!(!proof_of(MD5, &[AES], 1).is_binding());
+        assert!(!proof_of(MD5, &[KMS], 1).is_binding());
+    }
+
     #[tokio::test]
-    async fn a_second_read_is_hashed_like_the_first() {
+    async fn only_reads_of_the_same_bytes_agree() {
         let digest = |mut digester: Digester, content: &'static str| async move {
             digester.add(&Bytes::from(content)).await;
             digester.finish().await
         };
         for proof in [Proof::Etag(MD5.into()), Proof::Nothing] {
             let first = digest(proof.digester(), "abc").await;
-            assert!(digest(first.digester(), "abc").await.agrees_with(&first));
-            assert!(!digest(first.digester(), "abd").await.agrees_with(&first));
+            assert!(digest(proof.digester(), "abc").await.agrees_with(&first));
+            assert!(!digest(proof.digester(), "abd").await.agrees_with(&first));
         }
         let empty = Digest::from_text("");
         assert!(!empty.agrees_with(&empty));

@@ -39,6 +39,19 @@ pub trait Sources: Send + Sync + 'static {
 pub trait SourceBytes: Send {
     /// Returns the next bytes, or `None` at the end.
     async fn next(&mut self) -> Result<Option<Bytes>, SourceError>;
+
+    /// Begins a verification, if the download is of a whole original whose digest is known.
+    fn verifier(&self) -> Option<Box<dyn Verifier>>;
+}
+
+/// Verifies all bytes of an original. They can come from several downloads, and from the disks.
+#[async_trait]
+pub trait Verifier: Send {
+    /// Adds the next bytes.
+    async fn add(&mut self, frame: &Bytes);
+
+    /// Returns whether the bytes are those that the source has. This can read them again.
+    async fn confirms(self: Box<Self>) -> bool;
 }
 
 /// The content of [`Read::Moving`](crate::reads::Read::Moving). Only a store that has reached

@@ -10,7 +10,6 @@ use std::time::Duration;
 use admin_api::buckets::history::NewTarget;
 use api::moving::{SourceBytes, Sources};
 use async_trait::async_trait;
-use bytes::Bytes;
 use client::{Connector, Endpoint};
 use domain::BucketName;
 use domain::moving::{RemoteBody, SourceError};
@@ -23,7 +22,9 @@ use platform::{Clock, Entropy};
 use s3::store::Store;
 use tokio::time::timeout;
 use transfer::remote::{Credentials, Remote, Settings, connector_to_target};
-use transfer::source::{Reading, Source, SourceResult, shortened};
+use transfer::source::{Source, SourceResult, shortened};
+
+use crate::download::Download;
 
 /// The time after which a request without any progress has failed. An import has the same default.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -164,13 +165,11 @@ impl Sources for SourceClients {
         body: &RemoteBody,
         range: Range<u64>,
     ) -> Result<Box<dyn SourceBytes>, SourceError> {
-        let reading = within(RESPONSE_WITHIN, async {
+        let opening = within(RESPONSE_WITHIN, async {
             let source = self.get(&body.source).await?;
-            source
-                .read(body.bucket.as_str(), &body.version, range)
-                .await
+            Download::open(source, body, range).await
         });
-        let download: Box<dyn SourceBytes> = Box::new(Download(reading.await?));
+        let download: Box<dyn SourceBytes> = Box::new(opening.await?);
         Ok(download)
     }
 
@@ -180,16 +179,6 @@ impl Sources for SourceClients {
             source.describe(body.bucket.as_str(), &body.version).await
         });
         headers.await.map(drop)
-    }
-}
-
-/// The download of a client.
-struct Download(Reading);
-
-#[async_trait]
-impl SourceBytes for Download {
-    async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
-        self.0.next_frame().await
     }
 }
 

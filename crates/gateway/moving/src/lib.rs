@@ -11,6 +11,7 @@
 //! | Module | Contents |
 //! |---|---|
 //! | `clients` | the client of each source, through which reads of remote bodies go too |
+//! | `download` | a client's read of a remote body, and its verification |
 //! | `follow` | reads the states of the moves, starts workers, and reports stalls |
 //! | `queue` | chooses and claims the bodies that this gateway fetches |
 //! | `fetch` | fetches and verifies one body |
@@ -26,6 +27,7 @@
 //! A move that is idle or stalled commits nothing.
 
 mod clients;
+mod download;
 mod failure;
 mod fetch;
 mod follow;

@@ -223,7 +223,7 @@ impl ObjectError {
             Self::Forged | Self::Undecodable(_) => ErrorCode::Internal,
             Self::Revoked => ErrorCode::Unsigned,
             // The object exists, so its loss at the source must not look like a missing key.
-            Self::Source(SourceError::Lost(_) | SourceError::Corrupt) => ErrorCode::Internal,
+            Self::Source(SourceError::Lost(_)) => ErrorCode::Internal,
             Self::Source(_) => ErrorCode::Unavailable,
         }
     }

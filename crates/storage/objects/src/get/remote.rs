@@ -5,11 +5,14 @@
 //! failure, the reader looks the body up again, and continues at the same offset, from the disks if
 //! the bytes have arrived. The lookup goes by the id of the body, because the version may be gone
 //! by then. The body stays as long as the reader does.
+//!
+//! A copy or a replica stores what it reads, and can outlast the original. So a read of all bytes
+//! gets its last frame only after they were verified, if the source has a digest of them.
 
 use std::ops::Range;
 
 use api::Query;
-use api::moving::SourceBytes;
+use api::moving::{SourceBytes, Verifier};
 use bytes::Bytes;
 use domain::change::Change;
 use domain::change::moving::{MoveChange, MoveStep};
@@ -42,6 +45,7 @@ impl ObjectReader {
             reader: self.clone(),
             left: range,
             open: Open::Nothing,
+            verifier: None,
         };
         let first = download.next_frame().await?;
         let rest = stream::try_unfold(download, |mut download| async move {
@@ -57,9 +61,10 @@ impl ObjectReader {
 /// The state of a download between two frames.
 struct Download {
     reader: ObjectReader,
-    /// The bytes that the client has yet to get, until the download continues from the disks.
+    /// The bytes that the client has yet to get.
     left: Range<u64>,
     open: Open,
+    verifier: Option<Box<dyn Verifier>>,
 }
 
 /// The stream that supplies the next bytes.
@@ -71,10 +76,30 @@ enum Open {
 
 impl Download {
     async fn next_frame(&mut self) -> Result<Option<Bytes>, ObjectError> {
+        let Some(frame) = self.next_unverified().await? else {
+            return Ok(None);
+        };
+        if let Some(verifier) = &mut self.verifier {
+            verifier.add(&frame).await;
+        }
+
+        let is_last = self.left.is_empty();
+        if let Some(verifier) = self.verifier.take_if(|_| is_last)
+            && !verifier.confirms().await
+        {
+            self.report(&SourceError::Corrupt);
+            return Err(ObjectError::Source(SourceError::Corrupt));
+        }
+        Ok(Some(frame))
+    }
+
+    async fn next_unverified(&mut self) -> Result<Option<Bytes>, ObjectError> {
         let mut failures = 0;
         loop {
             if let Open::Disks(body) = &mut self.open {
-                return body.try_next().await;
+                let frame = body.try_next().await?;
+                self.left.start += frame.as_ref().map_or(0, |frame| frame.len() as u64);
+                return Ok(frame);
             }
             if self.left.is_empty() {
                 return Ok(None);
@@ -125,6 +150,9 @@ impl Download {
         // no longer notice an error.
         if end > self.left.end || end == self.left.end && next_bytes(&mut bytes).await?.is_some() {
             return Err(wrong_length());
+        }
+        if self.left.start == 0 {
+            self.verifier = bytes.verifier();
         }
         self.left.start = end;
         self.open = Open::Source(bytes);

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use api::ErrorCode;
-use api::moving::{SourceBytes, Sources};
+use api::moving::{SourceBytes, Sources, Verifier};
 use api::reads::FoundContent;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -29,6 +29,8 @@ enum Response {
     FailsAfter(usize),
     /// Sends this number of bytes, and then ends without an error.
     EndsAfter(usize),
+    /// Sends this number of wrong bytes, and then ends without an error.
+    Damages(usize),
     /// Sends one byte more than was asked for.
     TooLong,
     Hangs,
@@ -41,7 +43,16 @@ struct ScriptedSource {
     script: Mutex<VecDeque<Response>>,
 }
 
-struct ScriptedBytes(VecDeque<Result<Bytes, SourceError>>);
+struct ScriptedBytes {
+    frames: VecDeque<Result<Bytes, SourceError>>,
+    /// The right bytes, if the download is of the whole original.
+    whole: Option<Bytes>,
+}
+
+struct Comparison {
+    expected: Bytes,
+    found: Vec<u8>,
+}
 
 #[async_trait]
 impl Sources for ScriptedSource {
@@ -51,16 +62,22 @@ impl Sources for ScriptedSource {
         range: Range<u64>,
     ) -> Result<Box<dyn SourceBytes>, SourceError> {
         let bytes = self.bytes.slice(range.start as usize..range.end as usize);
+        let whole = (bytes.len() == SIZE).then(|| bytes.clone());
         let response = self.script.lock().pop_front();
         let frames = match response.expect("a request too many") {
             Response::Whole => vec![Ok(Bytes::new()), Ok(bytes)],
             Response::FailsAfter(count) => vec![Ok(bytes.slice(..count)), Err(unreachable())],
             Response::EndsAfter(count) => vec![Ok(bytes.slice(..count))],
+            Response::Damages(count) => {
+                let wrong = Bytes::from_iter(bytes[..count].iter().map(|byte| !byte));
+                vec![Ok(wrong)]
+            }
             Response::TooLong => vec![Ok(bytes), Ok(Bytes::from_static(b"x"))],
             Response::Hangs => std::future::pending().await,
             Response::Fails(error) => return Err(error),
         };
-        Ok(Box::new(ScriptedBytes(frames.into())))
+        let frames = frames.into();
+        Ok(Box::new(ScriptedBytes { frames, whole }))
     }
 
     async fn check(&self, body: &RemoteBody) -> Result<(), SourceError> {
@@ -71,7 +88,25 @@ impl Sources for ScriptedSource {
 #[async_trait]
 impl SourceBytes for ScriptedBytes {
     async fn next(&mut self) -> Result<Option<Bytes>, SourceError> {
-        self.0.pop_front().transpose()
+        self.frames.pop_front().transpose()
+    }
+
+    fn verifier(&self) -> Option<Box<dyn Verifier>> {
+        Some(Box::new(Comparison {
+            expected: self.whole.clone()?,
+            found: Vec::new(),
+        }))
+    }
+}
+
+#[async_trait]
+impl Verifier for Comparison {
+    async fn add(&mut self, frame: &Bytes) {
+        self.found.extend_from_slice(frame);
+    }
+
+    async fn confirms(self: Box<Self>) -> bool {
+        self.expected == self.found
     }
 }
 
@@ -153,6 +188,34 @@ async fn an_interrupted_read_continues_at_its_offset() {
         let bytes = read(&stored, 100..900).await;
         assert!(bytes == Ok(stored.bytes[100..900].to_vec()), "{case}");
         assert!(steps(&stored).is_empty(), "{case}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_whole_read_is_verified_across_its_interruptions() {
+    use Response::{Damages, FailsAfter, Whole};
+
+    #[rustfmt::skip]
+    let cases = [
+        // script                     fetched  succeeds
+        (vec![Whole],                 false,   true),
+        (vec![FailsAfter(7), Whole],  false,   true),
+        (vec![FailsAfter(7)],         true,    true),
+        (vec![Damages(SIZE)],         false,   false),
+        (vec![Damages(7), Whole],     false,   false),
+        (vec![Damages(7)],            true,    false),
+    ];
+    for (nth, (script, is_fetched, succeeds)) in cases.into_iter().enumerate() {
+        let (stored, _) = remote_object(&script, is_fetched).await;
+        let expected = if succeeds {
+            Ok(stored.bytes.to_vec())
+        } else {
+            Err(ObjectError::Source(SourceError::Corrupt))
+        };
+        assert!(
+            read(&stored, 0..SIZE as u64).await == expected,
+            "case {nth}"
+        );
     }
 }
 

@@ -24,13 +24,13 @@ use super::*;
 const RESUME: &str = "kvfs cluster resume";
 
 /// The fields of a line in the log, including its `message`.
-struct LogLine(BTreeMap<&'static str, String>);
+pub(super) struct LogLine(BTreeMap<&'static str, String>);
 
 /// Passes each line to a function.
 struct Listener<F>(F);
 
 impl LogLine {
-    fn has(&self, field: &str, value: impl Debug) -> bool {
+    pub(super) fn has(&self, field: &str, value: impl Debug) -> bool {
         self.0.get(field) == Some(&format!("{value:?}"))
     }
 
@@ -52,16 +52,24 @@ impl<S: Subscriber, F: Fn(&LogLine) + 'static> Layer<S> for Listener<F> {
     }
 }
 
-/// Calls `listener` for each line that the crate `recovery` logs, until the result is dropped. The
-/// code that logs waits meanwhile, so `listener` can cause a fault at exactly that point. Also
-/// prints the logs if `KVFS_LOG` is set.
+/// Listens to the log of the crate `recovery`.
 fn listen<F: Fn(&LogLine) + Send + Sync + 'static>(listener: F) -> impl Drop + use<F> {
+    listen_to("recovery", listener)
+}
+
+/// Calls `listener` for each line that the crate `name` logs, until the result is dropped. The code
+/// that logs waits meanwhile, so `listener` can cause a fault at exactly that point. Also prints
+/// the logs if `KVFS_LOG` is set.
+pub(super) fn listen_to<F>(name: &'static str, listener: F) -> impl Drop + use<F>
+where
+    F: Fn(&LogLine) + Send + Sync + 'static,
+{
     let printer = std::env::var("KVFS_LOG").ok().map(|filter| {
         let layer = fmt::layer().with_test_writer().with_ansi(false);
         layer.with_filter(EnvFilter::new(format!("openraft=error,{filter}")))
     });
-    let recovery = Targets::new().with_target("recovery", Level::INFO);
-    let listener = Listener(listener).with_filter(recovery);
+    let of_crate = Targets::new().with_target(name, Level::INFO);
+    let listener = Listener(listener).with_filter(of_crate);
     let registry = tracing_subscriber::registry();
     registry.with(listener).with(printer).set_default()
 }

@@ -1,5 +1,8 @@
 //! The fetch stores only verified bytes, within its limits, and no client notices it.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use admin_api::endpoints::PUT_ACCESS_KEY;
 use admin_api::keys::NewAccessKey;
 use admin_api::status::warning::WarningCode;
@@ -8,6 +11,7 @@ use domain::LogPosition;
 use domain::change::Change;
 use domain::moving::SourceError;
 use meta::Batch;
+use platform::sync::Mutex;
 use sim::cluster::on_one_thread;
 use simtest::requests::put_bytes;
 use simtest::server_client::ServerClient;
@@ -18,6 +22,7 @@ use super::oracle::remote_bodies;
 use super::world::{ADDRESS, TARGET, World};
 use super::{LARGE, PLAIN, SMALL, SPACE_FOR_SMALL, VERSIONED, simulate};
 use crate::http_gateway::with_apis;
+use crate::operations::phases::listen_to;
 use crate::support::{SECOND, assert_stored, pass, start};
 
 /// The limits of one server: its downloads, and those together with one further claim of objects.
@@ -58,6 +63,65 @@ fn damaged_bytes_are_not_stored_with_any_kind_of_etag() {
         // The parts that were stored meanwhile are damaged too, and must be replaced.
         world.source.state().damages = false;
         world.fetch_all().await;
+        world.source.retire();
+        world.check_all().await;
+    });
+}
+
+#[test]
+fn damaged_bytes_reach_neither_a_client_nor_a_copy() {
+    simulate(async |world| {
+        world.switch_with(&[("a", SMALL)]).await;
+        world.source.state().damages = true;
+        // Another encryption makes the store copy the bytes.
+        let copy = "PUT /plain/b x-amz-copy-source:/plain/a x-amz-server-side-encryption:AES256";
+        for line in ["GET /plain/a", copy] {
+            let response = world.send(line, "").await;
+            let has_failed = response.status != 200 || response.text().contains("<Error>");
+            assert!(has_failed, "{line}: {response:?}");
+        }
+        assert!(world.source.state().damaged_downloads >= 4);
+
+        world.source.state().damages = false;
+        world.check_all().await;
+    });
+}
+
+#[test]
+fn bytes_that_always_contradict_their_etag_are_served_stored_and_logged() {
+    #[rustfmt::skip]
+    let objects = [
+        // key         parts  encryption      wrong ETag
+        ("encrypted",  0,     Some("AES256"), true),
+        ("parts",      3,     None,           true),
+        ("right",      0,     None,           false),
+        ("whole",      0,     None,           true),
+    ];
+    simulate(async |world| {
+        for (nth, (key, parts, encryption, has_wrong_etag)) in objects.into_iter().enumerate() {
+            let object = Object {
+                parts,
+                encryption,
+                has_wrong_etag,
+                ..Object::of(3000 + nth)
+            };
+            world.source.write(PLAIN, key, Some(object));
+        }
+        world.switch().await;
+        world.check_all().await;
+
+        let logged = Arc::new(Mutex::new(BTreeSet::<&str>::new()));
+        let keys = logged.clone();
+        let listening = listen_to("moving", move |line| {
+            let all = objects.iter().map(|object| object.0);
+            keys.lock().extend(all.filter(|key| line.has("key", key)));
+        });
+        world.fetch_all().await;
+        drop(listening);
+        assert_eq!(*logged.lock(), BTreeSet::from(["parts", "whole"]));
+
+        world.allow_freeing().await;
+        world.until_freed(objects.len()).await;
         world.source.retire();
         world.check_all().await;
     });

@@ -18,6 +18,8 @@ pub struct Object {
     pub encryption: Option<&'static str>,
     /// Whether it has a legal hold in the source.
     pub is_locked: bool,
+    /// Whether its ETag in the source only looks like an MD5.
+    pub has_wrong_etag: bool,
 }
 
 /// A version in the store.

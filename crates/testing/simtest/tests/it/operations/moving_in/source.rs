@@ -280,7 +280,7 @@ fn etag_of(object: &Object) -> String {
         hash = md5(&Vec::from_iter(parts.flat_map(md5)));
         suffix = format!("-{}", object.parts);
     }
-    if object.encryption == Some("aws:kms") {
+    if object.has_wrong_etag || object.encryption == Some("aws:kms") {
         hash = md5(&hash);
     }
     hex(&hash) + &suffix

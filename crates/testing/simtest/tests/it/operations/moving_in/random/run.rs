@@ -289,7 +289,7 @@ impl Run {
                 self.world.note(format!("each download takes {pause:?}"));
                 source.state().pause = pause;
             }
-            // A read passes the bytes of the source on unchecked, so nothing may read meanwhile.
+            // Not every read from the source can be verified, so nothing may read meanwhile.
             4 if !self.replicates => {
                 self.world.note("the source damages its downloads");
                 source.state().damages = true;

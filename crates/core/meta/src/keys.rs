@@ -356,6 +356,16 @@ pub fn original(move_id: LogPosition, version: &SourceVersion) -> Vec<u8> {
     key
 }
 
+/// Returns the prefix of the rows of [`import_removal`] in a move.
+pub fn import_removals_of(move_id: LogPosition) -> Vec<u8> {
+    [&b"import-removal/"[..], &move_id.0.to_be_bytes()].concat()
+}
+
+/// The log position at which an import has last removed a version with this key.
+pub fn import_removal(move_id: LogPosition, key: &[u8]) -> Vec<u8> {
+    [import_removals_of(move_id).as_slice(), key].concat()
+}
+
 /// Returns the key of the time at which the feed of a bucket was last switched off.
 pub fn feed_end(bucket: &BucketName) -> Vec<u8> {
     format!("feed-end/{bucket}").into_bytes()

@@ -9,6 +9,7 @@
 //! | the move, with its counters | until its source's target is removed | here, `sources` |
 //! | one for each remote body | until it is fetched, or leaves the trash | `bodies`, `fetch` |
 //! | one for each original | until shortly after the end of its move | `originals` |
+//! | one for each key of which an import has removed a version | as long | `originals` |
 //! | the mark that a bucket has moved in | until the bucket is removed | `freeing` |
 //!
 //! **Invariant:** the row of an original counts the remote bodies that name it, and [`verdicts`]

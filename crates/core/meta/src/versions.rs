@@ -406,6 +406,7 @@ impl Machine<'_> {
     /// Removes a version, and drops its reference to its stored content.
     fn drop_version(&mut self, name: &ObjectName, found: &FoundRow) -> Result<(), CommandError> {
         self.take_out(name, found)?;
+        self.forget_originals(name)?;
         if found.row.info.is_marker {
             let written_at = found.row.origin(found.at).written_at;
             return self.remove_unsized(&name.bucket, Unsized::Marker, written_at);

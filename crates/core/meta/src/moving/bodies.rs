@@ -169,8 +169,8 @@ impl Machine<'_> {
 
         // A gateway may be deleting a recorded original at this moment, or a client may have
         // deleted its copy for good.
-        let known = originals::find(&*self.tables, &of, &new.version)?;
-        if known.is_some_and(|row| row.describes(&new.version, &of)) && self.has_moved_in(bucket)? {
+        let known = originals::recorded(&*self.tables, &of, &new.version)?;
+        if known.is_some() && self.has_moved_in(bucket)? {
             return Err(refused(MoveRefusal::MovedIn));
         }
 

@@ -2,7 +2,8 @@
 //!
 //! [`verdicts`] is the only place that allows such a delete. It requires all of these conditions:
 //!
-//! 1. An import has recorded exactly this version, since the bucket was last removed here.
+//! 1. An import has recorded exactly this version, since the bucket was last removed here, and
+//!    since an import has last removed a version of its key.
 //! 2. No remote body names it.
 //! 3. Its copy has its full redundancy, on disks that respond.
 //! 4. The metadata backup on the disks has the fetch or the delete of that copy, and the operator's
@@ -189,8 +190,7 @@ struct Judge<'a> {
 impl Judge<'_> {
     /// Returns the verdict on one version, regardless of the permission and of other versions.
     fn verdict(&mut self, version: &SourceVersion) -> Result<Verdict, StorageError> {
-        let row = originals::find(self.tables, self.of, version)?;
-        let Some(row) = row.filter(|row| row.describes(version, self.of)) else {
+        let Some(row) = originals::recorded(self.tables, self.of, version)? else {
             return Ok(Verdict::Unknown);
         };
         Ok(if row.remote_bodies > 0 {

@@ -1,4 +1,9 @@
 //! Records the *originals*, the versions in the source of a move, that this store has taken over.
+//!
+//! A recorded original without a copy was deleted by a client, and may be freed. An import removes
+//! copies too, but only so that both stores become equal. That gives nothing up, so it ends the
+//! records of all originals with that key, and the import's next round adopts the remaining copies
+//! again. If it is interrupted, the originals stay in the source.
 
 use domain::change::moving::Adoption;
 use domain::moving::{MAX_BATCH, MoveRow, OriginalRow, SourceVersion};
@@ -33,6 +38,23 @@ pub(super) fn find(
     machine::get(tables, Table::Cluster, &keys::original(of.id, version))
 }
 
+/// Returns the row of `version`, if its record is still valid.
+pub(super) fn recorded(
+    tables: &dyn Tables,
+    of: &MoveRow,
+    version: &SourceVersion,
+) -> Result<Option<OriginalRow>, StorageError> {
+    let Some(row) = find(tables, of, version)?.filter(|row| row.describes(version, of)) else {
+        return Ok(None);
+    };
+    let key = keys::import_removal(of.id, version.key.as_bytes());
+    let removed_at: Option<LogPosition> = machine::get(tables, Table::Cluster, &key)?;
+
+    // A put that replaces a copy records its own original at the same position.
+    let is_valid = removed_at.is_none_or(|at| at <= row.recorded_at);
+    Ok(is_valid.then_some(row))
+}
+
 /// Refuses a version whose texts are too long for the key of a row.
 pub(super) fn check(version: &SourceVersion) -> Result<(), CommandError> {
     for text in [
@@ -63,6 +85,20 @@ impl Machine<'_> {
         };
         change(&mut row);
         self.put(Table::Cluster, &keys::original(of.id, version), &row)
+    }
+
+    /// Ends the records of the originals with this name, if an import is removing a version of it.
+    /// In a bucket that has moved in they stay, because a gateway may be acting on their verdicts.
+    pub(crate) fn forget_originals(&mut self, name: &ObjectName) -> Result<(), CommandError> {
+        if self.is_import
+            && let Some(of) = of_bucket(&*self.tables, &name.bucket)?
+            && !self.has_moved_in(&name.bucket)?
+        {
+            let key = keys::import_removal(of.id, name.key.as_bytes());
+            let at = self.at;
+            self.put(Table::Cluster, &key, &at)?;
+        }
+        Ok(())
     }
 
     /// Records those originals whose copies are still the ones that the import has seen.

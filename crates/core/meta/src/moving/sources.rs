@@ -160,14 +160,16 @@ impl Machine<'_> {
         };
 
         let id: LogPosition = decode(Table::Cluster, &value)?;
-        let prefix = keys::originals_of(id);
-        let rows = machine::scan_prefix(&*self.tables, Table::Cluster, &prefix, MAX_SWEPT)?;
-        for (key, _) in &rows {
-            self.delete(Table::Cluster, key)?;
+        for prefix in [keys::originals_of(id), keys::import_removals_of(id)] {
+            let rows = machine::scan_prefix(&*self.tables, Table::Cluster, &prefix, MAX_SWEPT)?;
+            for (key, _) in &rows {
+                self.delete(Table::Cluster, key)?;
+            }
+            if !rows.is_empty() {
+                return Ok(Reply::More);
+            }
         }
-        if rows.len() < MAX_SWEPT {
-            self.delete(Table::Cluster, &ended_key)?;
-        }
+        self.delete(Table::Cluster, &ended_key)?;
         Ok(Reply::More)
     }
 

@@ -10,7 +10,7 @@ use domain::moving::{MoveRefusal, SourceVersion, Stall};
 use domain::record::RepairCause;
 use domain::version::{VersionId, Versioning};
 use domain::{Incarnation, NodeId};
-use meta::{Command, moving};
+use meta::{Command, moving, query};
 
 use super::{Store, TARGET, original, refused, remote, target};
 use crate::state_machine::{chunk_of, late, name, put, whole, written_by};
@@ -221,10 +221,7 @@ fn a_deleted_original_stays_for_copies_and_for_running_downloads() {
     store.cluster.delete("copy").unwrap();
     let lease = store.cluster.lease;
     store.cluster.renew(lease, store.cluster.index, &[body]);
-    assert_eq!(
-        meta::query::trash(&store.cluster.tables, 10),
-        Ok(Vec::new())
-    );
+    assert_eq!(query::trash(&store.cluster.tables, 10), Ok(Vec::new()));
     store.save();
     assert_eq!(store.verdict(&version), Remote);
 
@@ -342,6 +339,47 @@ fn an_import_neither_deletes_nor_repeats_what_has_moved_in() {
     let late_write = original("k", "2", 2);
     store.import(&late_write);
     assert_eq!(store.verdict(&late_write), Remote);
+}
+
+#[test]
+fn an_original_whose_copy_an_import_has_removed_stays_until_it_is_recorded_again() {
+    let mut store = Store::moving();
+    set_versioning(&mut store.cluster, Versioning::Enabled);
+    store.cluster.author = Some(Author::Import(Principal::Administrator));
+    let [kept, removed] = ["1", "2"].map(|id| original("k", id, 2));
+    for version in [&kept, &removed] {
+        let body = store.import(version);
+        store.fetch(body, b"ab").unwrap();
+    }
+    let newest = query::version(&store.cluster.tables, &name("k"), None);
+    let newest = newest.unwrap().unwrap();
+    let by_id = deletion("k", Some(newest.row.id(newest.at)));
+    crate::versions::delete(&mut store.cluster, by_id).unwrap();
+
+    // The import's next round finds the other copy.
+    let adoption = Adoption {
+        version: kept.clone(),
+        copy_id: None,
+        copy_etag: "2".into(),
+    };
+    store.step(MoveStep::Adopt(vec![adoption])).unwrap();
+    store.allow();
+    store.empty_trash();
+    store.save();
+    assert_eq!(store.verdicts(&[&kept, &removed], &[]), [Free, Unknown]);
+
+    store.import(&removed);
+    assert_eq!(store.verdict(&removed), Remote);
+}
+
+#[test]
+fn an_import_that_replaces_a_copy_records_only_the_new_original() {
+    let mut store = Store::moving();
+    store.cluster.author = Some(Author::Import(Principal::Administrator));
+    let [old, new] = ["1", "2"].map(|id| original("k", id, 2));
+    store.import(&old);
+    store.import(&new);
+    assert_eq!(store.verdicts(&[&old, &new], &[]), [Unknown, Remote]);
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! The beginning and the end of a move, and the target of its source.
 
+use domain::author::{Author, Principal};
 use domain::change::Refusal;
 use domain::level::MOVING_LEVEL;
 use domain::moving::MoveRefusal;
-use meta::{Command, Reply, Table, Tables, moving, query};
+use meta::{Command, Reply, Table, Tables, keys, moving, query};
 
 use super::{Store, TARGET, URL, original, refused, target};
 
@@ -63,23 +64,27 @@ fn a_bucket_has_one_source_at_a_time() {
 #[test]
 fn the_removal_of_the_target_waits_for_the_last_fetch_and_ends_the_move() {
     let mut store = Store::moving();
+    store.cluster.author = Some(Author::Import(Principal::Administrator));
+    store.import(&original("k", "0", 2));
     let body = store.import(&original("k", "1", 2));
+    store.empty_trash();
     assert!(store.configure(TARGET, Vec::new()).is_refusal());
     store.fetch(body, b"ab").unwrap();
     store.allow();
     let of = moving::all(&store.cluster.tables).unwrap().remove(0).1;
-    let originals = |store: &Store| {
-        let prefix = meta::keys::originals_of(of.id);
-        let end = meta::keys::after_prefix(&prefix);
-        let rows = store.cluster.tables.scan(Table::Cluster, &prefix, &end, 10);
-        rows.unwrap().len()
+    let rows = |store: &Store| {
+        [keys::originals_of(of.id), keys::import_removals_of(of.id)].map(|prefix| {
+            let end = keys::after_prefix(&prefix);
+            let rows = store.cluster.tables.scan(Table::Cluster, &prefix, &end, 10);
+            rows.unwrap().len()
+        })
     };
 
     assert_eq!(store.configure(TARGET, Vec::new()), Reply::Done);
     assert_eq!(moving::has_ended_moves(&store.cluster.tables), Ok(true));
-    assert_eq!(originals(&store), 1);
+    assert_eq!(rows(&store), [2, 1]);
     while store.cluster.run(Command::SweepMoves) == Reply::More {}
-    assert_eq!(originals(&store), 0);
+    assert_eq!(rows(&store), [0, 0]);
 
     let tables = &store.cluster.tables;
     assert_eq!(moving::has_ended_moves(tables), Ok(false));

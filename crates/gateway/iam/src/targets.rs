@@ -9,6 +9,7 @@ use admin_api::buckets::history::{NewTarget, SiteRule, Target, TargetCheck, Targ
 use api::broker::{Broker, BrokerAddress};
 use bootstrap::tls::{Authorities, only_certificates};
 use domain::BucketName;
+use domain::level::MOVING_LEVEL;
 use domain::secret::{is_key_name, refuse_placeholder};
 use s3_wire::address::is_region;
 use s3_wire::error::Result;
@@ -16,7 +17,7 @@ use s3_wire::error::Result;
 use super::parameters::{invalid, shown};
 use super::request::{at_most, missing};
 use super::rows::{self, StoredSiteRule, StoredTarget};
-use super::{Directory, Identities, change};
+use super::{Directory, Identities, change, require_level};
 
 /// Maximum number of targets, and of the accounts that may use each target.
 const MAX_TARGETS: usize = 1000;
@@ -334,6 +335,11 @@ pub async fn put(store: &dyn Identities, new: &NewTarget) -> Result<Vec<Target>>
         let site = site.map_err(|why| invalid(why.to_string()))?;
         is_whole_site = site.address.bucket.is_none();
     }
+    // This is the first change of a lazy import, so an unfinished upgrade must stop it here.
+    if new.target.is_source() {
+        require_level(store, MOVING_LEVEL).await?;
+    }
+
     let name = &new.target.name;
     change(store, |directory| {
         let old = directory.targets.get(name);

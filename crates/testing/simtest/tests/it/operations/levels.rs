@@ -2,8 +2,10 @@
 
 use std::cell::Cell;
 
+use admin_api::buckets::history::{NewTarget, Target};
+use admin_api::endpoints::{PUT_TARGET, TARGETS};
 use api::MetaError;
-use domain::level::{LEVEL, MINIMUM_LEVEL};
+use domain::level::{LEVEL, MINIMUM_LEVEL, MOVING_LEVEL};
 use futures_util::future::{join, join_all};
 use meta::query;
 use sim::cluster::{Cluster, on_one_thread};
@@ -95,6 +97,45 @@ fn upgraded_voter_replaces_a_leader_that_waits_for_a_silent_voter() {
             read(&site, follower, 0..5).await;
         })
     }
+}
+
+/// A lazy import stores its source before it changes anything else.
+#[test]
+fn the_source_of_a_move_is_refused_until_the_upgrade_has_ended() {
+    on_one_thread(async {
+        let mut site = Site::start(1, Shape::of(&[])).await.unwrap();
+        for nth in 0..3 {
+            site.machines
+                .insert(nth, simtest::site::Machine::new(1, None));
+            set_release(&site.cluster, Server(nth), MOVING_LEVEL - 1, MINIMUM_LEVEL);
+        }
+        site.switch_all_on();
+        until_verdict(&site, 0, HealthCode::Safe).await;
+
+        let source = NewTarget {
+            target: Target {
+                name: "source".into(),
+                url: "s3+http://minio:9000".into(),
+                accounts: Vec::new(),
+                bandwidth: None,
+            },
+            token: Some("reader:a-long-secret".into()),
+            ca: None,
+        };
+        let admin = site.clients[0].admin();
+        for nth in 0..3 {
+            let refusal = admin.send(&PUT_TARGET, &source).await.unwrap_err();
+            assert!(refusal.to_string().contains("Upgrade all"), "{refusal}");
+            assert!(admin.fetch(&TARGETS).await.unwrap().is_empty());
+
+            site.cluster.stop(Server(nth)).await;
+            set_release(&site.cluster, Server(nth), LEVEL, MINIMUM_LEVEL);
+            site.switch_on(nth);
+            site.clients[nth].until_serving().await.unwrap();
+            pass(10 * SECOND).await;
+        }
+        assert_eq!(admin.send(&PUT_TARGET, &source).await.unwrap().len(), 1);
+    })
 }
 
 /// Returns three stopped servers whose store has the old level, and the objects 0 to 4.

@@ -64,4 +64,4 @@ pub use mirror::{Mirror, MirrorOptions, Round};
 pub use parts::Written;
 pub use report::{Amount, Report, Tally};
 pub use surplus::surplus_buckets;
-pub use survey::{Surveyed, survey};
+pub use survey::{Beginning, Surveyed, read_beginning, survey};

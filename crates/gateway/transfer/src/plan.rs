@@ -84,6 +84,14 @@ impl Version {
         }
     }
 
+    /// Returns as much of a version as a read needs, from the result of [`Self::to_source`].
+    pub(crate) fn of_source(original: &SourceVersion) -> Self {
+        Self {
+            id: original.listed_id().into(),
+            ..Self::current(original.etag.clone(), original.size)
+        }
+    }
+
     /// Returns whether the move of its bucket is known to have taken over this version.
     pub(crate) fn is_recorded(&self) -> bool {
         self.verdict

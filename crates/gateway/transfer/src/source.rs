@@ -102,7 +102,7 @@ impl Source {
         range: Range<u64>,
     ) -> SourceResult<Reading> {
         let job = self.job(bucket, original);
-        let version = as_listed(original);
+        let version = Version::of_source(original);
         let opening = job.read(&self.remote, &original.key, &version, Some(range.clone()));
         let error = match opening.await {
             Ok(download) => {
@@ -130,7 +130,7 @@ impl Source {
         original: &SourceVersion,
     ) -> SourceResult<HeaderMap> {
         let job = self.job(bucket, original);
-        let version = as_listed(original);
+        let version = Version::of_source(original);
         match job.head(&self.remote, &original.key, &version).await {
             Ok(headers) if has_content(&headers, original) => return Ok(headers),
             Err(error) if !matches!(status_of(&error), Some(404 | 405 | 412)) => {
@@ -221,13 +221,6 @@ impl Source {
 /// Cuts a text to the length that the metadata stores.
 pub fn shortened(text: &str) -> String {
     text[..text.floor_char_boundary(MAX_TEXT_BYTES)].into()
-}
-
-fn as_listed(original: &SourceVersion) -> Version {
-    Version {
-        id: original.listed_id().into(),
-        ..Version::current(original.etag.clone(), original.size)
-    }
 }
 
 /// Fails unless a response with this `Content-Range` has the `wanted` bytes of an original with

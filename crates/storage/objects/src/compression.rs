@@ -30,7 +30,8 @@ mod writing;
 
 pub(crate) use frames::FRAME_BYTES;
 pub(crate) use reading::{BodyForm, Payload, PayloadStream, read};
-pub(crate) use writing::{Cuts, FrameMemory, Probed, compress_again, probe};
+pub(crate) use writing::{Cuts, FrameMemory, Probed, SHORT_BYTES, compress_again, probe};
+pub use writing::{JUDGED_BYTES, compressed_share};
 
 /// Removes up to `most` bytes from the front of `spare`. No empty slice stays behind, because such
 /// a slice would keep its whole buffer in memory.

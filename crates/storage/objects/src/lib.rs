@@ -47,6 +47,7 @@ mod source;
 mod unfinished;
 mod window;
 
+pub use compression::{JUDGED_BYTES, compressed_share};
 pub use datapath::{Connect, ReadError, WriteError};
 pub use error::{BodyError, FrameError, ObjectError};
 pub use get::{

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use domain::moving::Amount;
 use domain::moving::freeing::MAX_NAMES;
+use domain::moving::{Amount, SourceVersion};
 use http::Method;
 use serde::Serialize;
 
@@ -42,12 +42,12 @@ pub struct Preview {
 }
 
 /// Returns the preview for a bucket. It calls `unfetched` for each original that has yet to be
-/// fetched, with its length and whether it stays in the source. The tally of `transfer` counts the
-/// versions that were seen.
+/// fetched, and says whether it stays in the source. The tally of `transfer` counts the versions
+/// that were seen.
 pub async fn preview(
     transfer: &Transfer,
     bucket: &str,
-    unfetched: &mut (dyn FnMut(u64, bool) + Send),
+    unfetched: &mut (dyn FnMut(SourceVersion, bool) + Send),
 ) -> Result<Preview> {
     let mut job = Job::new(transfer.clone(), bucket);
     job.has_versions = !versioning(&transfer.source, bucket).await?.is_empty();
@@ -59,7 +59,10 @@ pub async fn preview(
 
     let mut lists = BothLists::open(&job, "").await?;
     while let Some(found) = lists.next().await? {
-        preview.count(&found, transfer.source.now_ms(), unfetched);
+        let now_ms = transfer.source.now_ms();
+        preview.count(&found, now_ms, &mut |version, stays| {
+            unfetched(version.to_source(&found.key, job.has_versions), stays);
+        });
         if is_importable(&job, &found.key, late_writes(&found)).await? {
             preview.outdated += 1;
             name(&mut preview.outdated_keys, &found.key);
@@ -80,7 +83,7 @@ impl Preview {
         &mut self,
         found: &KeyVersions,
         now_ms: u64,
-        unfetched: &mut (dyn FnMut(u64, bool) + Send),
+        unfetched: &mut dyn FnMut(&Version, bool),
     ) {
         let copies = copies(found);
         let mut stays = false;
@@ -106,7 +109,7 @@ impl Preview {
                 }
             }
             if version.is_unfetched() {
-                unfetched(version.bytes, stays);
+                unfetched(version, stays);
             }
         }
     }

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 import threading
 import time
@@ -124,7 +125,7 @@ def overwrite(written_at: float) -> None:
 
 
 class Mock(BaseHTTPRequestHandler):
-    """A store whose bucket `huge` lists an exbibyte, and that has no space for any object."""
+    """A store whose buckets `noise` and `zeros` are larger than the drive, and that has no space for any object."""
 
     protocol_version = "HTTP/1.1"
 
@@ -135,6 +136,16 @@ class Mock(BaseHTTPRequestHandler):
         self.rfile.read(int(self.headers.get("content-length", 0)))
         url = urllib.parse.urlsplit(self.path)
         bucket, _, key = url.path[1:].partition("/")
+        size = 10 * shutil.disk_usage(".").total
+        if self.command == "GET" and key:
+            length = int(self.headers["range"].removeprefix("bytes=0-")) + 1
+            self.send_response(206)
+            self.send_header("content-length", str(length))
+            self.send_header("x-amz-request-id", "1")
+            self.end_headers()
+            self.wfile.write(os.urandom(length) if bucket == "noise" else bytes(length))
+            return
+
         status, body = 404, "<Error><Code>NoSuchConfiguration</Code></Error>"
         if self.command == "POST":
             status, body = 403, "<Error><Code>AccessDenied</Code></Error>"
@@ -144,8 +155,8 @@ class Mock(BaseHTTPRequestHandler):
         elif url.query.startswith("versioning"):
             status, body = 200, "<VersioningConfiguration/>"
         elif not key and "list-type" in url.query:
-            entry = f"<Key>a</Key><Size>{1 << 60}</Size><LastModified>2020-01-01T00:00:00Z</LastModified>"
-            entries = f"<Contents>{entry}</Contents>" if bucket == "huge" else ""
+            entry = f"<Key>a</Key><Size>{size}</Size><LastModified>2020-01-01T00:00:00Z</LastModified>"
+            entries = f"<Contents>{entry}</Contents>" if bucket in ("noise", "zeros") else ""
             status, body = 200, f"<ListBucketResult><IsTruncated>false</IsTruncated>{entries}</ListBucketResult>"
         self.send_response(status)
         self.send_header("content-length", str(len(body)))
@@ -161,8 +172,11 @@ def without_space() -> None:
     threading.Thread(target=server.serve_forever, daemon=True).start()
     mock = Store(f"http://127.0.0.1:{server.server_port}", "mock", "mock-secret")
     for flags in [], ["--lazy"]:
-        assert "the import does not fit" in refused(mock, *flags, "s3://huge", code=1)
-    assert stores.refusal(here.s3.head_bucket, Bucket="huge") == "404"
+        assert "the import does not fit" in refused(mock, *flags, "s3://noise", code=1)
+    assert stores.refusal(here.s3.head_bucket, Bucket="noise") == "404"
+    # This import passes the check of the space, and then fails because the mock lists no buckets.
+    text = refused(mock, "--lazy", "s3://zeros", code=1)
+    assert "compressed, they take about" in text and "cannot read the source" in text, text
 
     source.s3.create_bucket(Bucket="many")
     for nth in range(12):

@@ -16,7 +16,8 @@ use testkit::entropy::random_bytes;
 
 use super::frames::{self, FRAME_BYTES, HEADER_BYTES, Header};
 use super::{
-    BodyForm, Cuts, FrameMemory, Payload, PayloadStream, Probed, compress_again, probe, read,
+    BodyForm, Cuts, FrameMemory, JUDGED_BYTES, Payload, PayloadStream, Probed, compress_again,
+    compressed_share, probe, read,
 };
 use crate::error::{BodyError, FrameError, ObjectError};
 use crate::incoming::{Frames, Incoming};
@@ -115,6 +116,31 @@ impl Payload for Object {
         let bytes = &self.payload[range.start as usize..range.end as usize];
         let bytes: PayloadStream = stream::iter(pieces(bytes, self.piece_bytes)).boxed();
         Box::pin(std::future::ready(Ok(bytes)))
+    }
+}
+
+#[test]
+fn the_beginning_of_a_body_predicts_its_stored_length() {
+    #[rustfmt::skip]
+    let cases = [
+        ("text",                         text(300_000),                             true),
+        ("noise",                        noise(300_000),                            false),
+        ("too small a saving",           letters(64, 300_000),                      false),
+        ("long text after a picture",    [noise(FRAME_BYTES), text(LONG)].concat(), true),
+    ];
+    for (case, body, shrinks) in cases {
+        let share = compressed_share(&body[..body.len().min(JUDGED_BYTES)], body.len() as u64);
+        let object = runtime().block_on(Object::of(std::slice::from_ref(&body), 1 << 16));
+        let stored_share = object.payload.len() as f64 / body.len() as f64;
+        assert_eq!(
+            (share < 1.0, stored_share < 1.0),
+            (shrinks, shrinks),
+            "{case}"
+        );
+        assert!(
+            (share - stored_share).abs() < 0.1,
+            "{case}: {share}, not {stored_share}"
+        );
     }
 }
 

@@ -20,6 +20,13 @@ use super::frames::{
 use crate::error::{BodyError, ObjectError};
 use crate::incoming::Incoming;
 
+/// An upload of up to this length is not compressed, because it would save too little to pay for
+/// its extra row in the metadata.
+pub(crate) const SHORT_BYTES: u64 = 4 << 10;
+
+/// An upload decides by at most this many of its first bytes whether it is compressed.
+pub const JUDGED_BYTES: usize = LONG_SAMPLE_BYTES;
+
 /// Maximum number of frames of one body that are compressed at once. More would not help: with
 /// eight frames in parallel, the sequential MD5 for the ETag is already the bottleneck.
 const PARALLEL_FRAMES: usize = 8;
@@ -144,6 +151,24 @@ pub(crate) async fn probe<'a>(
             Ok(original.unchanged())
         }
     }
+}
+
+/// Estimates the share of its `length` that a body keeps if compression is on. `beginning` has its
+/// first [`JUDGED_BYTES`], or all of a shorter body. The result is 1 if it would not be compressed.
+pub fn compressed_share(beginning: &[u8], length: u64) -> f64 {
+    let first = beginning.chunks(FRAME_BYTES).next();
+    let is_compressed = if length > LONG_BODY_BYTES && beginning.len() == JUDGED_BYTES {
+        frames::is_worth_compressing(beginning)
+    } else {
+        length > SHORT_BYTES && first.and_then(frames::compress_first).is_some()
+    };
+    if !is_compressed {
+        return 1.0;
+    }
+
+    let numbered = (0..).zip(beginning.chunks(FRAME_BYTES));
+    let lengths = numbered.map(|(number, frame)| frames::encode(number, frame).len());
+    lengths.sum::<usize>() as f64 / beginning.len() as f64
 }
 
 /// Returns the frames and the table of a body that is known to have been compressed. They are the

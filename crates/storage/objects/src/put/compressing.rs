@@ -7,14 +7,10 @@ use domain::{BucketName, packets};
 use futures_util::stream::BoxStream;
 
 use super::{Api, BodyRequest, Upload};
-use crate::compression::{Cuts, Probed, probe};
+use crate::compression::{Cuts, Probed, SHORT_BYTES, probe};
 use crate::error::{BodyError, ObjectError};
 use crate::incoming::{Frames, Incoming};
 use crate::service::Objects;
-
-/// An upload of up to this length is not compressed, because it would save too little to pay for
-/// its extra row in the metadata.
-const SHORT_BYTES: u64 = 4 << 10;
 
 /// Longer uploads are not compressed. This is the largest put or part of Amazon S3, and it keeps
 /// the table of offsets at the end of a compressed upload below 320 KiB.

@@ -2,7 +2,10 @@
 //! have to pause.
 //!
 //! No flag overrides a refusal, so the estimate refuses only what clearly does not fit. It ignores
-//! the metadata, and only warns if a bucket's own settings may make its objects smaller.
+//! the metadata, and only warns if a bucket has its own redundancy. If the versions do not fit as
+//! they are, it compresses a [`sample`] of them.
+
+mod sample;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,10 +19,13 @@ use anyhow::{Result, bail};
 use client::HttpAdmin;
 use domain::compression::CompressionMode;
 use domain::form::Form;
+use domain::moving::SourceVersion;
 use domain::moving::space::DiskSpace;
 use domain::redundancy::COPIED_BYTES;
-use transfer::{Amount, Report, Skipped, Surveyed, TransferError};
+use futures_util::future::join_all;
+use transfer::{Amount, Report, Skipped, Surveyed, Transfer, TransferError};
 
+use self::sample::{Finding, Picked, Sample, Share};
 use super::Prepared;
 use crate::output::progress::Progress;
 use crate::output::{Output, human, span};
@@ -35,8 +41,11 @@ const MAX_SOURCE_COST: u64 = 3;
 /// The number of listed versions between two updates of the progress.
 const PROGRESS_EVERY: u64 = 1000;
 
+/// The number of sampled versions that are read at the same time. The value is a guess.
+const READS_AT_ONCE: usize = 8;
+
 /// The sizes of some versions, in bytes.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 pub(super) struct Sizes {
     all_bytes: u64,
     /// The part that is in versions which are too short for stripes.
@@ -45,6 +54,7 @@ pub(super) struct Sizes {
     locked_bytes: u64,
     /// The size of further versions, which are here already and which the source can give back.
     fetched_bytes: u64,
+    sample: Sample,
 }
 
 impl Sizes {
@@ -53,8 +63,13 @@ impl Sizes {
         self.fetched_bytes = self.fetched_bytes.saturating_add(bytes);
     }
 
-    /// Adds a version.
-    pub(super) fn add(&mut self, bytes: u64, is_locked: bool) {
+    /// Adds a version of the source.
+    pub(super) fn add(&mut self, bucket: &str, original: SourceVersion, is_locked: bool) {
+        self.add_bytes(original.size, is_locked);
+        self.sample.add(bucket, original);
+    }
+
+    fn add_bytes(&mut self, bytes: u64, is_locked: bool) {
         // A faulty source can list any size.
         self.all_bytes = self.all_bytes.saturating_add(bytes);
         if bytes <= COPIED_BYTES {
@@ -66,16 +81,19 @@ impl Sizes {
     }
 }
 
-/// Fails with advice if these versions, none of which is here yet, cannot fit. `may_free` counts
-/// the unlocked ones as space that a source on the same drives gives back. Returns a line for the
-/// user.
+/// Fails with advice if these versions, none of which is here yet, cannot fit. The unlocked ones
+/// count as space that a source on the same drives gives back. Returns a line for the user.
 pub(super) async fn check_fit(
     session: &Session<'_>,
+    transfer: &Transfer,
     sizes: &Sizes,
-    may_free: bool,
 ) -> Result<String> {
     match Store::ask(session).await {
-        Some(store) => store.check(sizes, may_free, &store.moving_buckets).await,
+        Some(store) => {
+            store
+                .check(transfer, sizes, true, &store.moving_buckets)
+                .await
+        }
         None => Ok(unknown_space(sizes)),
     }
 }
@@ -119,7 +137,10 @@ pub(super) async fn check_import(
         buckets.extend_from_slice(&store.moving_buckets);
     }
     let line = match store {
-        Some(store) => store.check(&counted.needed, is_lazy, &buckets).await?,
+        Some(store) => {
+            let checking = store.check(&prepared.transfer, &counted.needed, is_lazy, &buckets);
+            checking.await?
+        }
         None => unknown_space(&counted.needed),
     };
     if is_lazy && session.output == Output::Text {
@@ -150,7 +171,7 @@ fn unknown_space(sizes: &Sizes) -> String {
 }
 
 /// The versions in the source.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 struct Counted {
     total: Amount,
     /// Those for which the import needs space.
@@ -160,16 +181,17 @@ struct Counted {
 }
 
 impl Counted {
-    fn add(&mut self, version: Surveyed, is_lazy: bool) {
+    fn add(&mut self, bucket: &str, version: Surveyed, is_lazy: bool) {
+        let bytes = version.original.size;
         self.total.versions += 1;
-        self.total.bytes = self.total.bytes.saturating_add(version.bytes);
+        self.total.bytes = self.total.bytes.saturating_add(bytes);
         if version.is_new || is_lazy && version.is_unfetched {
-            self.needed.add(version.bytes, version.is_locked);
+            self.needed.add(bucket, version.original, version.is_locked);
         } else if !version.is_locked {
-            self.needed.add_fetched(version.bytes);
+            self.needed.add_fetched(bytes);
         }
         if version.is_unfetched {
-            self.unfetched_bytes = self.unfetched_bytes.saturating_add(version.bytes);
+            self.unfetched_bytes = self.unfetched_bytes.saturating_add(bytes);
         }
     }
 
@@ -177,27 +199,28 @@ impl Counted {
     /// is the size of all that the store has yet to fetch.
     fn add_other_fetches(&mut self, remote_bytes: u64) {
         let bytes = remote_bytes.saturating_sub(self.unfetched_bytes);
-        self.needed.add(bytes, false);
+        self.needed.add_bytes(bytes, false);
     }
 
     /// Returns the sum of these versions and those below a prefix.
     async fn with(
-        mut self,
+        &self,
         prepared: &Prepared,
         bucket: &str,
         prefix: &str,
         progress: &Progress,
     ) -> transfer::Result<Self> {
         let is_lazy = prepared.targets.is_some();
+        let mut sum = self.clone();
         let add = |version: Surveyed| {
-            self.add(version, is_lazy);
-            let versions = self.total.versions;
+            sum.add(bucket, version, is_lazy);
+            let versions = sum.total.versions;
             if versions.is_multiple_of(PROGRESS_EVERY) {
                 progress.show(format!("checking the space: {versions} versions"));
             }
         };
         transfer::survey(&prepared.transfer_of(bucket), bucket, prefix, add).await?;
-        Ok(self)
+        Ok(sum)
     }
 }
 
@@ -230,8 +253,15 @@ impl Store {
         })
     }
 
-    /// Does the work of [`check_fit`], for versions that go into these buckets.
-    async fn check(&self, sizes: &Sizes, may_free: bool, buckets: &[String]) -> Result<String> {
+    /// Does the work of [`check_fit`], for versions that go into these buckets. Without `may_free`,
+    /// the source gives no space back.
+    async fn check(
+        &self,
+        transfer: &Transfer,
+        sizes: &Sizes,
+        may_free: bool,
+        buckets: &[String],
+    ) -> Result<String> {
         let fit = Fit::of(sizes, &self.space, &self.disks, may_free);
         let mut line = format!(
             "{} of objects take about {} on the disks with {}, and {} are free for them",
@@ -252,11 +282,32 @@ impl Store {
                 return Ok(format!("space: {line}"));
             }
         }
-        if self.may_shrink(buckets).await {
+        if self.has_own_redundancy(buckets).await {
             return Ok(format!(
-                "space: {line}; they fit only if compression or the redundancy of their buckets \
+                "space: {line}; they fit only if the redundancy of their buckets or compression \
                  makes them smaller"
             ));
+        }
+
+        if self.compresses_any(buckets).await {
+            let share = self.compressed_share(&sizes.sample, transfer).await;
+            match fit.once_compressed(sizes, share) {
+                Compressed::Fits(bytes) => {
+                    let size = human(bytes);
+                    return Ok(format!("space: {line}; compressed, they take about {size}"));
+                }
+                Compressed::MayFit => {
+                    return Ok(format!(
+                        "space: {line}; they fit only if compression makes them small enough, \
+                         which a sample has not shown"
+                    ));
+                }
+                Compressed::TooLarge(bytes) => {
+                    let size = human(bytes);
+                    line +=
+                        &format!("; a sample shows that they take about {size} with compression");
+                }
+            }
         }
 
         let otherwise = if may_free {
@@ -269,31 +320,95 @@ impl Store {
         bail!("the import does not fit: {line}. Add a disk, {otherwise}. Nothing was changed")
     }
 
-    /// Returns whether any of these buckets compresses its objects, or has its own redundancy. A
-    /// setting that cannot be read, as that of a missing bucket, does not count.
-    async fn may_shrink(&self, buckets: &[String]) -> bool {
-        if self.compresses(None).await {
-            return true;
-        }
+    /// Returns whether any of these buckets has its own redundancy. A missing bucket has none.
+    async fn has_own_redundancy(&self, buckets: &[String]) -> bool {
         for bucket in buckets {
             let which = WhichBucket {
                 bucket: bucket.clone(),
             };
             let policy = self.admin.query(&BUCKET_POLICY, &which).await;
-            if policy.is_ok_and(|policy| policy.ec.is_some() || policy.copies.is_some())
-                || self.compresses(Some(bucket.clone())).await
-            {
+            if policy.is_ok_and(|policy| policy.ec.is_some() || policy.copies.is_some()) {
                 return true;
             }
         }
         false
     }
 
-    async fn compresses(&self, bucket: Option<String>) -> bool {
-        let which = WhichCompression { bucket };
-        let report = self.admin.query(&COMPRESSION, &which).await;
-        report.is_ok_and(|report| report.setting != CompressionMode::Off)
+    async fn compresses_any(&self, buckets: &[String]) -> bool {
+        for bucket in buckets {
+            if self.compression(bucket).await != CompressionMode::Off {
+                return true;
+            }
+        }
+        false
     }
+
+    /// Returns the setting of a bucket, or that of the store if the bucket is missing.
+    async fn compression(&self, bucket: &str) -> CompressionMode {
+        for bucket in [Some(bucket.to_string()), None] {
+            let which = WhichCompression { bucket };
+            if let Ok(report) = self.admin.query(&COMPRESSION, &which).await {
+                return report.setting;
+            }
+        }
+        // An unknown setting must not cause a refusal.
+        CompressionMode::WithEncryption
+    }
+
+    /// Reads the beginnings of the sampled versions, and compresses them as the store would.
+    /// Returns `None` if the source sends none of them.
+    async fn compressed_share(&self, sample: &Sample, transfer: &Transfer) -> Option<Share> {
+        let mut findings = Vec::new();
+        for picks in sample.picks().chunks(READS_AT_ONCE) {
+            let reads = picks.iter().map(|pick| self.examine(pick.0, transfer));
+            for (pick, found) in picks.iter().zip(join_all(reads).await) {
+                if let Some(found) = found {
+                    findings.extend(std::iter::repeat_n(found, pick.1));
+                }
+            }
+        }
+        Share::of(&findings)
+    }
+
+    async fn examine(&self, picked: &Picked, transfer: &Transfer) -> Option<Finding> {
+        let Picked { bucket, original } = picked;
+        let reading = transfer::read_beginning(transfer, bucket, original, objects::JUDGED_BYTES);
+        // The import itself reports a version that cannot be read.
+        let beginning = reading.await.ok()?;
+
+        let mut share = 1.0;
+        if self
+            .compression(bucket)
+            .await
+            .allows(beginning.is_encrypted)
+        {
+            share = objects::compressed_share(&beginning.bytes, original.size);
+        }
+        let (small, long) = forms(&self.space);
+        let form = if original.size <= COPIED_BYTES {
+            small
+        } else {
+            long
+        };
+        Some(Finding {
+            cost: form.cost(),
+            share,
+        })
+    }
+}
+
+/// Returns how the store keeps versions that are too short for stripes, and all others.
+fn forms(space: &SpaceReport) -> (Form, Form) {
+    let small = Form::Copies(u8::try_from(space.small_copies).unwrap_or(u8::MAX));
+    (small, space.redundancy.parse().map_or(small, Form::Stripes))
+}
+
+/// Whether versions fit once they are compressed, with the bytes that they then take on the disks.
+#[derive(Debug, PartialEq, Eq)]
+enum Compressed {
+    Fits(u64),
+    MayFit,
+    TooLarge(u64),
 }
 
 /// The space on all disks together, with copies and parity.
@@ -308,8 +423,7 @@ struct Fit {
 impl Fit {
     /// Estimates the space for a fetch, or else for an ordinary import.
     fn of(sizes: &Sizes, space: &SpaceReport, disks: &[DiskSpace], is_fetch: bool) -> Self {
-        let small = Form::Copies(u8::try_from(space.small_copies).unwrap_or(u8::MAX));
-        let long = space.redundancy.parse().map_or(small, Form::Stripes);
+        let (small, long) = forms(space);
         let long_bytes = sizes.all_bytes.saturating_sub(sizes.small_bytes);
         let needed_bytes = long
             .space(long_bytes)
@@ -343,12 +457,32 @@ impl Fit {
             after_freeing_bytes: usable_beside(other_bytes - freed_bytes) + freed_bytes,
         }
     }
+
+    /// Judges the versions by the `share` of their space that their sample keeps.
+    fn once_compressed(&self, sizes: &Sizes, share: Option<Share>) -> Compressed {
+        let Some(share) = share else {
+            return Compressed::MayFit;
+        };
+        let likely_bytes = (self.needed_bytes as f64 * share.likely) as u64;
+        // The fetches of other imports are not in the sample, and could shrink to almost nothing.
+        let sampled = sizes.sample.total_bytes as f64 / sizes.all_bytes.max(1) as f64;
+        let least_bytes = (self.needed_bytes as f64 * sampled * share.least) as u64;
+
+        if likely_bytes <= self.after_freeing_bytes {
+            Compressed::Fits(likely_bytes)
+        } else if least_bytes <= self.after_freeing_bytes {
+            Compressed::MayFit
+        } else {
+            Compressed::TooLarge(likely_bytes)
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use domain::NodeId;
 
+    use super::sample::tests::original;
     use super::*;
 
     const MIB: u64 = 1 << 20;
@@ -389,7 +523,7 @@ mod tests {
         ];
         for (case, mib, count, locked, other_mib, is_fetch, expected) in cases {
             let mut sizes = Sizes::default();
-            (0..count).for_each(|nth| sizes.add(mib * MIB, nth < locked));
+            (0..count).for_each(|nth| sizes.add("b", original(mib * MIB), nth < locked));
             assert_eq!(fit(&sizes, other_mib, is_fetch), expected, "{case}");
         }
     }
@@ -397,20 +531,46 @@ mod tests {
     #[test]
     fn a_later_lazy_import_counts_what_earlier_ones_have_left() {
         let version = |mib: u64, is_unfetched: bool| Surveyed {
-            bytes: mib * MIB,
+            original: original(mib * MIB),
             is_locked: is_unfetched,
             is_new: false,
             is_unfetched,
         };
         let mut counted = Counted::default();
-        counted.add(version(60, true), true);
-        counted.add(version(180, false), true);
+        counted.add("b", version(60, true), true);
+        counted.add("b", version(180, false), true);
         // The locked version fits only because the source gives back the fetched one.
         assert_eq!(fit(&counted.needed, 480, true), [90, 60, 420]);
 
         // Another bucket has yet to fetch 40 MiB.
         counted.add_other_fetches(100 * MIB);
         assert_eq!(fit(&counted.needed, 480, true)[0], 150);
+    }
+
+    #[test]
+    fn only_a_clear_sample_causes_a_refusal() {
+        let fit = Fit {
+            needed_bytes: 400,
+            free_bytes: 100,
+            after_freeing_bytes: 100,
+        };
+        #[rustfmt::skip]
+        let cases = [
+            // case                  likely and least share  of other imports
+            ("photos",               Some((1.0, 1.0)),       0,    Compressed::TooLarge(400)),
+            ("text",                 Some((0.25, 0.25)),     0,    Compressed::Fits(100)),
+            ("too much text",        Some((0.5, 0.5)),       0,    Compressed::TooLarge(200)),
+            ("a mixture",            Some((0.5, 0.25)),      0,    Compressed::MayFit),
+            ("no readable version",  None,                   0,    Compressed::MayFit),
+            ("beside unknown data",  Some((1.0, 1.0)),       300,  Compressed::MayFit),
+        ];
+        for (case, share, other_bytes, expected) in cases {
+            let mut sizes = Sizes::default();
+            sizes.add("b", original(100), false);
+            sizes.add_bytes(other_bytes, false);
+            let share = share.map(|(likely, least)| Share { likely, least });
+            assert_eq!(fit.once_compressed(&sizes, share), expected, "{case}");
+        }
     }
 
     #[test]

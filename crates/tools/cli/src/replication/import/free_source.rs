@@ -11,7 +11,7 @@ use admin_api::buckets::moving::{FreeingPlan, FreeingRequest};
 use admin_api::endpoints::{FREE_SOURCE, MOVES};
 use anyhow::{Context, Result, bail, ensure};
 use client::HttpAdmin;
-use domain::moving::Amount;
+use domain::moving::{Amount, SourceVersion};
 use domain::plural::{counted, counted_as};
 use serde_json::json;
 use transfer::source::{Preview, preview};
@@ -67,7 +67,7 @@ pub(super) async fn run(
     };
     drop(progress);
     check_late_writes(&previews)?;
-    let space = check_fit(session, &sizes, true).await?;
+    let space = check_fit(session, transfer, &sizes).await?;
     if session.output == Output::Text {
         for preview in &previews {
             show(&mut *session.out, preview)?;
@@ -135,10 +135,10 @@ async fn preview_all(transfer: &Transfer, buckets: &[&str]) -> Result<(Vec<Previ
     let mut previews = Vec::new();
     let mut sizes = Sizes::default();
     for bucket in buckets {
-        let mut found = preview_bucket(transfer, bucket, sizes).await;
+        let mut found = preview_bucket(transfer, bucket, sizes.clone()).await;
         // After this error, the lists of that store are sorted in memory.
         if matches!(found, Err(TransferError::Unordered)) {
-            found = preview_bucket(transfer, bucket, sizes).await;
+            found = preview_bucket(transfer, bucket, sizes.clone()).await;
         }
         let (preview, sum) = found.with_context(|| format!("bucket {bucket}"))?;
         previews.push(preview);
@@ -154,11 +154,11 @@ async fn preview_bucket(
     mut sizes: Sizes,
 ) -> transfer::Result<(Preview, Sizes)> {
     let mut unfetched_bytes = 0_u64;
-    let mut add = |bytes: u64, stays: bool| {
-        sizes.add(bytes, stays);
+    let mut add = |original: SourceVersion, stays: bool| {
         if !stays {
-            unfetched_bytes = unfetched_bytes.saturating_add(bytes);
+            unfetched_bytes = unfetched_bytes.saturating_add(original.size);
         }
+        sizes.add(bucket, original, stays);
     };
     let found = preview(transfer, bucket, &mut add).await?;
     sizes.add_fetched(found.freed.bytes.saturating_sub(unfetched_bytes));

@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use admin_api::status::ClusterStatus;
 use admin_api::status::data_health::HealthCode;
 use bootstrap::durations::span;
+use bootstrap::shell::quote;
 use bootstrap::sizes::human;
 use domain::moving::freeing::{EndCheck, Freeing};
 use domain::moving::{Amount, MoveState, SourceError};
 use domain::plural::{counted, counted_as};
 use domain::timestamp::rfc3339;
-use membership::disk_names::quote;
 
 use super::figures::some_of;
 

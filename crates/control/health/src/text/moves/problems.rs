@@ -4,10 +4,10 @@
 //! in its text, and never as one that can be run as it is.
 
 use admin_api::status::warning::Step;
+use bootstrap::shell::quote;
 use domain::moving::SourceError;
 use domain::moving::freeing::Halt;
 use domain::plural::counted;
-use membership::disk_names::quote;
 
 use super::{import_command, name_of_source};
 use crate::problem::moves::{LostHolders, LostObject, MoveFault, MoveProblem};

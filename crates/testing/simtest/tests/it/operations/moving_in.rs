@@ -6,7 +6,7 @@
 //! | Module | Contents |
 //! |---|---|
 //! | [`source`], [`oracle`] | a stand-in for MinIO, and the judge of each request that it gets |
-//! | [`model`], [`clients`] | the versions that the store must have, and requests that compare them |
+//! | [`model`], [`clients`] | the versions that the store must have, and requests that check them |
 //! | [`world`], [`disasters`] | the steps of the operator, and the faults of the store |
 //! | [`fetching`], [`freeing`], [`losses`] | one test for each guarantee of a move |
 //! | [`random`], [`planted`] | random runs, and bugs that the oracle must find |

@@ -5,7 +5,6 @@ use std::time::Duration;
 use domain::moving::MoveState;
 use offsite::BackupRunReport;
 use recovery::command::{Outcome, Report};
-use sim::configs::SERVER_DIR;
 use sim::mounts::MountFault;
 use sim::process_id::ProcessId::Server;
 use simtest::site::{MACHINES, Output, RESERVE_BYTES};

@@ -2,7 +2,6 @@
 
 pub mod address;
 pub mod attributes;
-pub mod authors;
 pub mod changes;
 pub mod checksum;
 pub mod chunked;

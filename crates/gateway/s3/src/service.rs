@@ -57,7 +57,7 @@ use budget::DocumentBudget;
 use context::RequestContext;
 use iam::oidc::Providers;
 use operations::{
-    bucket_policy, buckets, changes, copy, deletes, forms, identities, list, notifications,
+    bucket_policy, buckets, changes, copy, deletes, forms, identities, list, moving, notifications,
     objects, properties, replication, replication_for_mc, revert, uploads, website,
 };
 pub use origin::ReplicationReader;
@@ -280,6 +280,8 @@ async fn respond_to(
     is_allowed_site: bool,
 ) -> Result<Response> {
     let store = &listener.service.store;
+    moving::refuse_own_request(store, &parts.headers)?;
+
     for _ in 0..ATTEMPTS {
         let credentials = RequestCredentials {
             store: store.clone(),
@@ -459,6 +461,11 @@ async fn dispatch(
         PairBucket => Box::pin(operations::replicas::pairing::pair(call)).await,
         PutObjectSource => properties::source(call).await,
         GetObjectLegalHold | PutObjectLegalHold => properties::legal_hold(call).await,
+
+        BeginMove => Box::pin(moving::begin(call)).await,
+        PutRemoteObject => Box::pin(moving::put(call)).await,
+        GetVerdicts => Box::pin(moving::verdicts(call)).await,
+        AdoptOriginals => Box::pin(moving::adopt(call)).await,
     }
 }
 
@@ -513,7 +520,8 @@ pub(crate) fn add_cors(response: &mut Response, allowed: Option<Vec<(&'static st
 /// allow a shared cache to store even the response to a signed request.
 fn keep_author_private(response: &mut Response) {
     let headers = response.headers_mut();
-    if headers.contains_key(const { HeaderName::from_static(s3_wire::authors::HEADER) }) {
+    if headers.contains_key(const { HeaderName::from_static(s3_wire::attributes::authors::HEADER) })
+    {
         headers.append(header::VARY, HeaderValue::from_static("Authorization"));
         headers.append(
             header::VARY,

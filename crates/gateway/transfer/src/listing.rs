@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 
 use api::headers::{WANT_AUTHOR, WANT_EXACT_TIMES};
 use domain::timestamp::{parse_http_date, parse_rfc3339_ms};
-use http::{HeaderMap, Method};
+use http::{HeaderMap, Method, StatusCode};
 use s3_wire::attributes::SourceMark;
 use s3_wire::error::Result as Parsed;
 use s3_wire::query::{decode, encode};
@@ -141,6 +141,21 @@ impl Listing {
         Ok(Some((key, versions)))
     }
 
+    /// Does the same as [`Self::next`], and goes on without the parameter `metadata` if the store
+    /// takes that for a bad request. Do not use it for the target of an import, whose copies would
+    /// seem to have no marks.
+    pub async fn next_in_source(&mut self) -> Result<Option<Entry>> {
+        match self.next().await {
+            Err(error)
+                if self.wants_metadata && error.status() == Some(StatusCode::BAD_REQUEST) =>
+            {
+                self.wants_metadata = false;
+                self.next().await
+            }
+            entry => entry,
+        }
+    }
+
     async fn read_page(&mut self) -> Result<()> {
         let page = self.fetch(self.next.clone().unwrap_or_default()).await?;
         let ends = self.read.back().zip(page.entries.first());
@@ -238,6 +253,9 @@ impl Listing {
                 listed => break listed?,
             }
         };
+        if let Some(date) = date {
+            remote.note_date(date);
+        }
         for (_, version) in &mut page.entries {
             let left = date.and_then(|date| version.ambiguous_for(date));
             version.ambiguous_until = left.map(|left| Instant::now() + left);
@@ -378,8 +396,11 @@ fn version(element: &Element<'_>, wants_labels: bool) -> Parsed<Version> {
         listed: Properties::in_list(element)?,
         content_type: content_type.map(|field| field.text.to_string()),
         labels: labels.transpose()?,
-        author: element.text_of(s3_wire::authors::ELEMENT)?.map(Into::into),
+        author: element
+            .text_of(s3_wire::attributes::authors::ELEMENT)?
+            .map(Into::into),
         ambiguous_until: None,
+        verdict: None,
     })
 }
 

@@ -10,11 +10,16 @@ use client::ErrorCode;
 use http::StatusCode;
 
 use crate::error::TransferError;
-use crate::job::{Options, Skipped};
+use crate::job::{Moving, Options, Skipped};
+use crate::plan::Version;
 use crate::properties::compliance_until;
 
 /// The remedy for a difference that an error has caused. It follows the text of that error.
 pub(crate) const AGAIN: &str = "once the cause is gone, run the import again";
+
+/// The remedy for a version of the source that an import cannot add to a bucket that has moved in.
+pub(crate) const BY_HAND: &str = "if you need the source's version, download it with an S3 client; \
+    then delete it in the source";
 
 /// The reason why a run only reports a difference that an import can repair. It is displayed as its
 /// remedy.
@@ -26,14 +31,20 @@ pub(crate) enum Unrepaired {
     PublicBucket,
     /// The source has changed during each pass over the bucket.
     ChangingSource,
+    /// A client of kvfs has changed a key while the import was writing it.
+    ChangingTarget,
 }
 
 impl Unrepaired {
-    pub fn of(options: &Options, would_expose: bool) -> Self {
+    /// Returns the reason. `has_raced_here` says whether a condition of the previous pass has
+    /// failed in kvfs.
+    pub fn of(options: &Options, would_expose: bool, has_raced_here: bool) -> Self {
         if options.only_compares {
             Self::Comparing
         } else if would_expose {
             Self::PublicBucket
+        } else if has_raced_here {
+            Self::ChangingTarget
         } else {
             Self::ChangingSource
         }
@@ -50,6 +61,9 @@ impl Display for Unrepaired {
                 "the bucket may be public in kvfs, so first follow the line about its policy"
             }
             Self::ChangingSource => "stop the writes to the source, and run the import again",
+            Self::ChangingTarget => {
+                "stop the writes to this bucket in kvfs and in the source, and run the import again"
+            }
         })
     }
 }
@@ -91,6 +105,30 @@ pub(crate) fn for_missing_lock(options: &Options) -> String {
     format!("import the whole bucket{without} to enable it, or pass {skip} to import without locks")
 }
 
+/// Returns the remedy for a copy that differs from its `original`. `delete` is the command that
+/// deletes the copy, and `is_newest` says whether the source has no later version of the key.
+pub(crate) fn for_other_content(
+    delete: &str,
+    original: &Version,
+    is_newest: bool,
+    moving: Moving,
+) -> String {
+    // No import would copy the original again, and the store would then delete it too.
+    if moving.is_moved_in {
+        return "download the source's version with an S3 client at once, because kvfs may delete \
+                it there, and upload it to kvfs"
+            .into();
+    }
+    // A version can only be added as the newest one, so the later ones must be copied again too.
+    let import = match (original.is_recorded(), is_newest) {
+        (false, true) => "import again",
+        (false, false) => "import again with --delete",
+        (true, true) => "import only this key again with --overwrite",
+        (true, false) => "import only this key again with --delete --overwrite",
+    };
+    format!("delete the copy with {delete}, and {import}")
+}
+
 /// Returns the remedy for a copy whose delete has failed. `retention` is the mode and the date of
 /// the copy's retention, or empty.
 pub(crate) fn for_failed_delete(retention: &str, now_ms: u64) -> String {
@@ -115,6 +153,8 @@ pub(crate) fn delete_command(bucket: &str, key: &str, id: Option<&str>) -> Strin
 
 #[cfg(test)]
 mod tests {
+    use domain::moving::freeing::Verdict;
+
     use super::*;
 
     fn refused(status: StatusCode, code: ErrorCode) -> TransferError {
@@ -131,16 +171,17 @@ mod tests {
     #[test]
     fn only_a_comparison_advises_to_drop_compare() {
         let cases = [
-            (true, false, Unrepaired::Comparing),
-            (false, true, Unrepaired::PublicBucket),
-            (false, false, Unrepaired::ChangingSource),
+            (true, false, false, Unrepaired::Comparing),
+            (false, true, false, Unrepaired::PublicBucket),
+            (false, false, false, Unrepaired::ChangingSource),
+            (false, false, true, Unrepaired::ChangingTarget),
         ];
-        for (only_compares, would_expose, expected) in cases {
+        for (only_compares, would_expose, has_raced_here, expected) in cases {
             let options = Options {
                 only_compares,
                 ..Options::default()
             };
-            let reason = Unrepaired::of(&options, would_expose);
+            let reason = Unrepaired::of(&options, would_expose, has_raced_here);
             assert_eq!(reason, expected);
             assert_eq!(reason.to_string().contains("--compare"), only_compares);
         }
@@ -173,6 +214,24 @@ mod tests {
         assert!(for_missing_lock(&options).starts_with("import the whole bucket to enable it"));
         options.skipped.push(Skipped::Settings);
         assert!(for_missing_lock(&options).contains("bucket without --skip settings to enable"));
+    }
+
+    #[test]
+    fn a_differing_copy_is_deleted_only_if_an_import_can_replace_it() {
+        let advice = |verdict: Option<Verdict>, is_moved_in: bool| {
+            let original = Version {
+                verdict,
+                ..Version::default()
+            };
+            let moving = Moving {
+                is_moved_in,
+                ..Moving::default()
+            };
+            for_other_content("`kvfs rm b/k`", &original, true, moving)
+        };
+        assert!(advice(None, false).ends_with("`kvfs rm b/k`, and import again"));
+        assert!(advice(Some(Verdict::Safe), false).ends_with("with --overwrite"));
+        assert!(!advice(Some(Verdict::Safe), true).contains("kvfs rm"));
     }
 
     #[test]

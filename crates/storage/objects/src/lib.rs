@@ -27,6 +27,7 @@ mod late;
 pub mod lease;
 mod lookups;
 mod memory;
+mod moving;
 mod named_keys;
 mod options_support;
 mod part_lists;
@@ -46,6 +47,7 @@ mod source;
 mod unfinished;
 mod window;
 
+pub use compression::{JUDGED_BYTES, compressed_share};
 pub use datapath::{Connect, ReadError, WriteError};
 pub use error::{BodyError, FrameError, ObjectError};
 pub use get::{
@@ -53,6 +55,7 @@ pub use get::{
 };
 pub use key_check::{Credentials, KeyCheck};
 pub use keys::FollowedKeys;
+pub use moving::{FetchPart, FetchedBytes, StagedPart};
 pub use part_lists::PartList;
 pub use policy::ResolvedPolicy;
 pub use put::{Api, BodyHash, BodyRequest, PutDone, PutRequest, StoredBody};

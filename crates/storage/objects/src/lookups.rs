@@ -162,6 +162,7 @@ mod tests {
         LookupResult {
             envelope: None,
             compressed: None,
+            remote: None,
             index: version,
             version: at,
             row,

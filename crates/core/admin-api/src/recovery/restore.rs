@@ -217,6 +217,12 @@ pub struct RestorePlan {
     pub unreadable_objects: u64,
     /// The names of the first hundred of them.
     pub unreadable_names: Vec<String>,
+    /// Number of contents in the restore point whose bytes are only at the source of a move.
+    pub remote_objects: u64,
+    /// Number of these that the source lacks, or could not be asked for.
+    pub remote_missing: u64,
+    /// The names of the first hundred of them.
+    pub remote_missing_names: Vec<String>,
     /// The bytes that must be copied from the target, without copies and parity.
     pub missing_bytes: u64,
     /// The space that those bytes take on the disks.
@@ -286,7 +292,8 @@ pub fn ensure_chosen(
 pub struct Resume {
     /// What the other sites do. A store that was rolled back and has another site needs it.
     pub choice: Option<RollbackChoice>,
-    /// Releases the hold even if objects lack chunks, or if disks could not be compared.
+    /// Releases the hold even if objects lack chunks, if disks could not be compared, or if the
+    /// source of a move does not confirm its objects.
     pub force: bool,
 }
 

@@ -18,7 +18,7 @@ use s3_wire::error::{Code, Result};
 use subtle::ConstantTimeEq;
 
 use super::attributes::{self, SECRET, StoredAttributes, StoredUpload, encode_checksum, id_of};
-use super::objects::{new_version, stored};
+use super::objects::{new_version, stored, with_stored_tags};
 use super::{Content, Opened, Reader, Store, refused, refused_condition, unexpected};
 use crate::model::{
     Attributes, Completion, DecidedAt, Part, Stored, Summary, Upload, upload_place,
@@ -94,12 +94,13 @@ impl Store {
     ) -> Result<Part> {
         let upload = position(id)?;
         // Set a range where the part must not share the source's stored bytes, because a range is
-        // always copied. A part cannot consist of parts, so a multipart source is copied. Encrypted
-        // bytes are copied too, so that each part has a salt of its own.
+        // always copied. A part can neither consist of parts nor be remote, so such a source is
+        // copied. Encrypted bytes are copied too, so that each part has a salt of its own.
         if let Content::Copy { source, range } = &mut content
             && range.is_none()
             && (source.object.size == 0
                 || encryption.is_some()
+                || source.content.is_remote()
                 || !source.content.parts().await?.is_empty())
         {
             *range = Some(0..source.object.size);
@@ -180,7 +181,7 @@ impl Store {
             &summary,
             body,
             size,
-            when.clone(),
+            with_stored_tags(when.clone()),
         );
         let outcome = self.objects.commit(Change::Put(put)).await;
         // A part that was sent again meanwhile can still have the ETag that the client has named.

@@ -1,9 +1,11 @@
 //! Restarts of all processes, one after the other and all at once, and data nodes whose data
 //! directory was emptied, rolled back or swapped.
 
-use admin_api::endpoints::STATUS;
+use admin_api::endpoints::{CHANGE_REPAIRS, STATUS};
+use admin_api::repair::RepairChange;
 use admin_api::status::{ClusterStatus, NodeInfo};
 use anyhow::{Context, Result, ensure};
+use domain::record::Paused;
 use harness::report::number;
 use harness::{RoleCluster, Scale, Shape, scenario};
 
@@ -187,13 +189,13 @@ async fn directory(damage: Damage, objects: u64) -> Result<()> {
 /// Starts node 0 on its current directory. Checks that it is refused with a reason that contains
 /// `why`, and that its copies count as missing.
 async fn refused(group: &mut RoleCluster, why: &str) -> Result<()> {
+    // Without the pause, the repair could replace all copies between two polls of the status.
+    pause_repairs(group, Paused::All).await?;
     group.restart_node(0).await?;
     let is_refused = |status: &ClusterStatus| {
         find(status, &group.node_addrs[0]).is_ok_and(|node| {
-            // The repair can replace all copies between two polls. The node then has none left.
-            let are_copies_missing = status.degraded > 0 || node.copies == 0;
             let problem = node.problem.as_ref();
-            problem.is_some_and(|problem| problem.contains(why)) && are_copies_missing
+            problem.is_some_and(|problem| problem.contains(why)) && status.degraded > 0
         })
     };
     let status = group.operator().until(why, is_refused).await?;
@@ -201,6 +203,15 @@ async fn refused(group: &mut RoleCluster, why: &str) -> Result<()> {
         &format!("refused: {why}"),
         format!("{} chunks short of copies", status.degraded),
     );
+    pause_repairs(group, Paused::Nothing).await
+}
+
+async fn pause_repairs(group: &RoleCluster, paused: Paused) -> Result<()> {
+    let change = RepairChange {
+        paused: Some(paused),
+        rate: None,
+    };
+    group.admin().send(&CHANGE_REPAIRS, &change).await?;
     Ok(())
 }
 

@@ -101,19 +101,29 @@ pub fn connect(address: &str) -> Result<HttpChunkStore> {
     Ok(HttpChunkStore::new(http, address))
 }
 
-/// Repeats a request until the node responds, and returns the response, which may be a refusal.
-/// The client waits only two seconds, and a busy machine can pause the node for longer.
+/// Repeats a request for as long as it times out, and returns its first other result. The client
+/// waits only two seconds, and a busy machine can pause the node for longer. Any other error, such
+/// as a lost connection, can be a fault of the node, so the caller must see it.
 pub async fn until_response<T, F>(request: impl Fn() -> F) -> Result<Result<T, ChunkError>>
 where
     F: Future<Output = Result<T, ChunkError>>,
 {
     eventually("the node responds", || async {
         match request().await {
-            Err(error @ ChunkError::Unreachable { .. }) => Err(error.into()),
+            Err(error) if is_timeout(&error) => Err(error.into()),
             response => Ok(response),
         }
     })
     .await
+}
+
+/// Returns whether the client has given up waiting for a response or for a connection. Only the
+/// reason of `Unreachable` tells these cases from the others.
+fn is_timeout(error: &ChunkError) -> bool {
+    let ChunkError::Unreachable { reason } = error else {
+        return false;
+    };
+    reason.starts_with("no response from ") || reason.ends_with(" within 1 s")
 }
 
 /// A chunk of 5,000 bytes.

@@ -57,7 +57,7 @@ fn opens_what_each_format_has_written() {
     for name in [FIRST, &newest].into_iter().chain(special) {
         assert!(
             Path::new(STORES).join(name).join(responses::FILE).exists(),
-            "the store {name} is missing: see \"Stored formats\" in CONTRIBUTING.md"
+            "the store {name} is missing: see docs/development/formats.md"
         );
     }
 

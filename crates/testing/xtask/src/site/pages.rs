@@ -211,10 +211,12 @@ fn reference(files: &Files, listed: &[Entry<'_>]) -> String {
     pages.sort();
     let mut summary = "\n# Design and development\n\n".to_string();
     for (path, title) in pages {
-        let (indentation, path) = match path.split_once('/') {
-            Some((_, "")) => ("", format!("{path}index.md")),
-            Some(_) => ("  ", path),
-            None => ("", path),
+        let (indentation, path) = if path.ends_with('/') {
+            ("", format!("{path}index.md"))
+        } else if path.contains('/') {
+            ("  ", path)
+        } else {
+            ("", path)
         };
         let language = if path.ends_with(".ko.md") {
             " (한국어)"
@@ -313,6 +315,7 @@ End.
             "(operations/index.md)",
             "(operations/deploy/tls.md)",
             "(s3.md)",
+            "(crates/server/index.md)",
         ] {
             assert_eq!(summary.matches(page).count(), 1, "{page}");
         }

@@ -17,6 +17,7 @@ mod machine;
 mod manual;
 mod module_names;
 mod old_releases;
+mod paths;
 mod plain;
 mod printed;
 mod profiles;
@@ -72,6 +73,7 @@ const RULES: &[Rule] = &[
     manual::check,
     module_names::check,
     old_releases::check,
+    paths::check,
     plain::check,
     printed::check_links,
     printed::check_quotes,

@@ -72,7 +72,8 @@ fn broken(tree: &Tree, path: &str, line: usize, link: &str) -> Option<Finding> {
     ))
 }
 
-fn is_there(tree: &Tree, target: &str) -> bool {
+/// Returns whether `target` is a file or a directory of the repository.
+pub fn is_there(tree: &Tree, target: &str) -> bool {
     let below = format!("{}/", target.trim_end_matches('/'));
     target.is_empty()
         || tree.files.contains_key(target)

@@ -160,9 +160,9 @@ impl Coordinator {
         let backup_age = leader::backup_age(&self.core, tables)?;
         let unreachable = health::unreachable(&self.core, tables, &nodes)?;
 
-        // Read the tables before the next statement. That statement holds several locks until it
-        // ends, and a read could wait for the disk meanwhile.
-        let replication = health::sites::report(tables, self.core.clock.wall_ms())?;
+        // A lock in the last statement would be held until its end, while it reads the tables.
+        let gc = self.core.gc.lock().clone();
+        let repair = self.core.repair.lock().report.clone();
         Ok(ClusterStatus {
             verdict: None,
             health: None,
@@ -191,12 +191,12 @@ impl Coordinator {
                 .map(|stored| deployment.outdated(stored)),
             hold_deletes: cluster.hold_deletes.as_ref().map(ToString::to_string),
             delete_hold: cluster.hold(),
-            gc: self.core.gc.lock().clone(),
-            repair: self.core.repair.lock().report.clone(),
+            gc,
+            repair,
             warnings: Vec::new(),
             notes: Vec::new(),
             readers: Vec::new(),
-            replication,
+            replication: health::sites::report(tables, self.core.clock.wall_ms())?,
             moves: meta::moving::states(tables)?,
             offsite: offsite.into_iter().map(|backup| backup.info).collect(),
             log_replicas: self.core.log_replicas.current_report(),

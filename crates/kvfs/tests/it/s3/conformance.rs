@@ -23,7 +23,7 @@ const S3_PASSES: u32 = 708;
 /// The same for the 61 tests of users, groups and roles within accounts, in `test_iam.py`.
 const IAM_PASSES: u32 = 55;
 
-/// The tests that cannot pass, by their reasons, which `docs/s3.md` explains. A name can have one
+/// The tests that cannot pass, by their reasons, which `docs/internals/s3.md` explains. A name can have one
 /// `*`. Any other failure fails the test.
 #[rustfmt::skip]
 const EXPECTED_FAILURES: &[(&str, &[&str])] = &[

@@ -19,8 +19,6 @@ from stores import KVFS, Store, compare, start_server, until
 
 isolate()
 DRIVE_BYTES = int(sys.argv[1]) << 20
-# This is the default share of a real drive. A drive below 10 GiB would keep a tenth.
-RESERVE_BYTES = DRIVE_BYTES // 50
 ROOT, URLS = ("admin", "the root password"), "http://minio{1...3}/run/host/data{1...2}"
 VARIABLES = dict(
     PATH=f"{os.getcwd()}/bin:{os.environ['PATH']}",
@@ -31,7 +29,6 @@ VARIABLES = dict(
     MINIO_CALLHOME_ENABLE="off",
     MINIO_BROWSER="off",
     MINIO_CI_CD="1",
-    KVFS_RESERVE_BYTES=str(RESERVE_BYTES),
 )
 HOSTS = {f"minio{nth}": Place() for nth in range(1, 4)}
 DRIVES = [f"{host}/data{nth}" for host in HOSTS for nth in (1, 2)]
@@ -192,7 +189,8 @@ def main():
     waiting = read_status()
     assert total(waiting, "fetched", "bytes") < total(waiting, "remote", "bytes") and waiting["health"]["other_files"]
     fullest = max(used_shares())
-    assert fullest < 1 - RESERVE_BYTES / DRIVE_BYTES, used_shares()
+    # A drive below 10 GiB keeps a tenth as its reserve.
+    assert fullest < 0.9, used_shares()
 
     # This is the pause.
     application.stop()

@@ -69,6 +69,6 @@ with stores.kvfs() as source:
     assert "Nothing was changed" in run(last, code=2)
     run(ending)
 
-assert machine.kvfs("target", "list") == []
+assert machine.kvfs("target", "list")["targets"] == []
 machine.until("the move has ended", lambda it: not it.get("moves") and it["data"]["state"] == "safe", "status")
 print(application.verify(new), "versions have their hashes without the source")

@@ -142,9 +142,11 @@ impl World {
         self.ok(&line, &replication_rule(REPLICA)).await;
     }
 
-    /// Waits until [`REPLICA`] has each current object of [`VERSIONED`].
+    /// Waits until [`REPLICA`] has each current object of [`VERSIONED`]. A restored store replaces
+    /// no copy there without a resync, so this starts one if the status advises it.
     pub async fn until_replicated(&self) {
         let begun = Instant::now();
+        let mut has_resynced = false;
         for key in self.model.buckets[VERSIONED].keys() {
             let Some(object) = self.model.current(VERSIONED, key) else {
                 continue;
@@ -155,6 +157,14 @@ impl World {
                 let response = self.send(&line, "").await;
                 if response.status == 200 && response.body == object.bytes {
                     break;
+                }
+                let warnings = self.status().await.warnings;
+                let advises = warnings.iter().any(|it| it.text.contains("--resync"));
+                if advises && !has_resynced {
+                    let arn = format!("arn%3Akvfs%3As3%3A%3A%3A{REPLICA}");
+                    let resync = format!("PUT /{VERSIONED}?replication-reset&arn={arn}");
+                    self.ok(&resync, "").await;
+                    has_resynced = true;
                 }
                 self.keep_waiting(&what, begun, 2 * SECOND).await;
             }

@@ -9,7 +9,7 @@ pub(crate) mod disk_problem;
 mod failures;
 pub(crate) mod figures;
 mod latency;
-mod moves;
+pub(crate) mod moves;
 mod phrases;
 pub(crate) mod problems;
 pub(crate) mod remedies;

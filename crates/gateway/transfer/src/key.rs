@@ -378,8 +378,8 @@ impl KeyWork<'_> {
         } else if !options.deletes && has_twin {
             "an import with --delete removes it from kvfs".into()
         } else if !options.deletes {
-            "keep it if it was moved to kvfs, because this may be its only copy. Otherwise, an \
-             import with --delete removes it from kvfs"
+            "after an ordinary delete there, an import with --delete removes it from kvfs. But \
+             keep it if it was deleted there to save space, because this may be its only copy"
                 .into()
         } else if !self.repairs {
             self.unrepaired.to_string()

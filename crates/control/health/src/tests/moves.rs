@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use admin_api::repair::DataState;
-use admin_api::status::ClusterStatus;
 use admin_api::status::data_health::HealthCode::{Checking, Moving, Reduced, Safe, Unreadable};
 use admin_api::status::warning::WarningCode as Code;
+use admin_api::status::{ClusterStatus, OffsiteInfo};
 use domain::BucketName;
 use domain::member::DiskNames;
 use domain::moving::freeing::{EndCheck, Freeing, Halt, SourceRules};
 use domain::moving::{Amount, MoveState, SourceError, Stall};
 use domain::sizing::limits::Size;
+use domain::timestamp::rfc3339;
 use domain::version::VersionId;
 
 use super::{Change, few_voters, one_disk};
@@ -323,6 +324,43 @@ fn the_source_may_be_switched_off_only_after_a_complete_check_of_a_safe_store() 
         let text = status(changes).health.unwrap().moves.concat();
         let is_advised = text.contains("`kvfs target remove source`, and switch the source off");
         assert_eq!(is_advised, may_switch_off, "{case}: {text}");
+    }
+}
+
+#[test]
+fn the_progress_names_all_buckets_that_it_counts() {
+    let one_is_done: Change = |status| {
+        status.moves[1].source = "source".into();
+        status.moves[1].remote = Amount::default();
+    };
+    let summary = status(&[second_key, one_is_done]).health.unwrap();
+    let text = &summary.moves[0];
+    let expected = "photos and docs: 2.00 GiB of 5.00 GiB are here";
+    assert!(text.starts_with(expected), "{text}");
+}
+
+#[test]
+fn writes_count_from_the_earliest_check_and_restore_points_from_the_latest() {
+    let checked_later: Change = |status| {
+        status.moves[1].source = "source".into();
+        status.moves[1].end = Some(EndCheck {
+            checked_ms: 60_000,
+            ..EndCheck::default()
+        });
+    };
+    let mut status = status(&[checked, second_key, checked_later]);
+    status.offsite.push(OffsiteInfo {
+        name: "vault".into(),
+        point_age_seconds: Some(1),
+        check_age_seconds: Some(1),
+        problem: None,
+    });
+    let text = crate::text::moves::describe(&status, Safe).concat();
+    for expected in [
+        format!("written to the source since {}", rfc3339(0)),
+        format!("a restore point from after {}", rfc3339(60_000)),
+    ] {
+        assert!(text.contains(&expected), "{text}");
     }
 }
 

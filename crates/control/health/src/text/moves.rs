@@ -25,7 +25,7 @@ const SHOWN_SOURCES: usize = 10;
 const MAX_ARGUMENTS: usize = 10;
 
 /// Returns the sentences for each source: the progress, and what remains to be done.
-pub(super) fn describe(status: &ClusterStatus, code: HealthCode) -> Vec<String> {
+pub(crate) fn describe(status: &ClusterStatus, code: HealthCode) -> Vec<String> {
     let mut by_target: BTreeMap<&str, Vec<&MoveState>> = BTreeMap::new();
     for state in &status.moves {
         by_target.entry(&state.source).or_default().push(state);
@@ -71,7 +71,7 @@ fn progress(moves: &[&MoveState], source: &str) -> String {
     let fetched = sum(moves, |state| state.fetched).bytes;
     let mut text = format!(
         "{}: {} of {} are here",
-        buckets(moves, |state| state.remote.count > 0),
+        buckets(moves, |_| true),
         human(fetched),
         human(fetched.saturating_add(remote))
     );
@@ -160,17 +160,23 @@ fn end(moves: &[&MoveState], target: &str, status: &ClusterStatus, code: HealthC
         return "keep the source running until the data of this store is safe".into();
     }
 
-    let checked_ms = checks.iter().map(|check| check.checked_ms).min();
+    // Each bucket has its own check, which follows its last fetch. A write can have been missed
+    // since the earliest one, and a restore point can need the source until the latest one.
+    let times = || checks.iter().map(|check| check.checked_ms);
+    let earliest = rfc3339(times().min().unwrap_or_default());
+    let latest = rfc3339(times().max().unwrap_or_default());
     let backup = if status.offsite.is_empty() {
-        "make a new backup if you keep any, because earlier ones need the source"
+        "make a new backup if you keep any, because earlier ones need the source".to_string()
     } else {
-        "wait for a later restore point, which `kvfs backup list` does not call `moving`"
+        format!(
+            "wait for a restore point from after {latest}, which `kvfs backup list` does not call \
+             `moving`"
+        )
     };
     format!(
-        "at {}, the source had nothing that this store lacks. If an application may have written \
-         to it since, import again. Otherwise {backup}. Then run `kvfs target remove {}`, and \
-         switch the source off",
-        rfc3339(checked_ms.unwrap_or_default()),
+        "kvfs has checked each bucket after its last fetch, and the source had nothing that this \
+         store lacks. If an application may have written to the source since {earliest}, import \
+         again. Otherwise {backup}. Then run `kvfs target remove {}`, and switch the source off",
         quote(target)
     )
 }

@@ -118,6 +118,7 @@ def imported(name, source, *flags):
     command = [KVFS, "server", "--data-dir", name, "--addr", address, "--cluster-addr", "127.0.0.1:0"]
     start_server(command, log=f"{name}.log", env=os.environ | dict(KVFS_ROOT_USER=ROOT[0], KVFS_ROOT_PASSWORD=ROOT[1]))
     store = Store(f"http://{address}", *ROOT).wait()
+    notes = []
     for more in [], ["--compare"]:
         done = subprocess.run(
             [KVFS, "import", *flags, *more, "s3://"],
@@ -127,7 +128,9 @@ def imported(name, source, *flags):
             check=False,
         )
         assert done.returncode == 0, done.stdout + done.stderr
-    return store, done.stderr
+        notes.append(done.stderr)
+    assert "allows to everyone" not in notes[1], notes
+    return store, notes[0]
 
 
 def is_named(request, notes):

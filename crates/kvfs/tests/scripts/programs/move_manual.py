@@ -54,7 +54,7 @@ with stores.kvfs() as source:
         application.delete(bucket, "deleted")
         application.put(bucket, "replaced", 2000)
     work_with(source)
-    run(last)
+    assert "pause: " not in run(last)
     run(comparison)
     work_with(new)
     assert source.url in run(progress)
@@ -67,7 +67,7 @@ with stores.kvfs() as source:
     until(lambda: not any(source.s3.list_object_versions(Bucket=bucket)["Order"] for bucket in application.model))
     until(lambda: MAY_END in run(end_check))
     assert "Nothing was changed" in run(last, code=2)
-    run(ending)
+    assert "removed the target source" in run(ending)
 
 assert machine.kvfs("target", "list")["targets"] == []
 machine.until("the move has ended", lambda it: not it.get("moves") and it["data"]["state"] == "safe", "status")

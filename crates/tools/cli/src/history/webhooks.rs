@@ -155,9 +155,13 @@ impl Webhooks {
             Self::Remove { name } => {
                 let admin = gateway()?;
                 confirm_end_of_moves(session, &admin, &name).await?;
-                admin
+                let done = format!("removed the target {}", OneLine(&name));
+                let targets = admin
                     .call(&REMOVE_TARGET, &WhichTarget { name }, &Nothing {})
-                    .await?
+                    .await?;
+                return session.show(&json!({ "targets": targets }), |out, _| {
+                    writeln!(out, "{done}")
+                });
             }
             Self::Skip { name, bucket, all } => return skip(session, name, &bucket, all).await,
         };

@@ -45,8 +45,9 @@ const UNLISTED_KEYS_WARNING: &str = "MinIO with several drives does not list a k
 
 /// A warning that users can still grant access through ACLs, whatever the settings of an imported
 /// bucket are.
-const ACL_WARNING: &str = "Users can give permissions with ACLs, as in new buckets, unless the \
-    servers have KVFS_IGNORE_ACL_HEADERS=true and KVFS_ACL_GRANTS=false";
+const ACL_WARNING: &str = "users can give permissions with ACLs, as in new buckets. To prevent \
+    that, the servers need KVFS_IGNORE_ACL_HEADERS=true and KVFS_ACL_GRANTS=false, which are \
+    the defaults of the image kvfs:minio for a new store";
 
 /// Copy buckets from another S3 store, such as MinIO, AWS, Garage or Ceph.
 #[derive(Args)]
@@ -230,7 +231,10 @@ impl Import {
 
         let extras = extras(session, &prepared.transfer, volume, &prepared.skips).await?;
         let reports = self.copy_all(session, &prepared, extras, progress).await?;
-        if is_text && let Some(line) = estimate::pause(&reports) {
+        if is_text
+            && !self.is_last_run()
+            && let Some(line) = estimate::pause(&reports)
+        {
             writeln!(session.out, "{line}")?;
         }
         session.show(&reports, |_, _| Ok(()))?;
@@ -241,12 +245,16 @@ impl Import {
         self.sources.iter().any(|url| url == "s3://")
     }
 
+    /// Returns whether this is the import for which the applications pause.
+    fn is_last_run(&self) -> bool {
+        self.delete || self.overwrite
+    }
+
     /// Returns whether the import first lists both sides, to find out whether its versions fit.
     fn checks_space(&self, prepared: &Prepared) -> bool {
         // Applications wait for the last run, which copies little and can free space.
-        let is_last_run = self.delete || self.overwrite;
         let targets = prepared.targets.as_ref();
-        !self.compare && (!is_last_run || targets.is_some_and(SourceTargets::begins_a_move))
+        !self.compare && (!self.is_last_run() || targets.is_some_and(SourceTargets::begins_a_move))
     }
 
     /// Lets the servers delete at the source of whole buckets.
@@ -534,7 +542,10 @@ async fn warn(extras: &Extras, source: &Remote, buckets: &[&str], has_users: boo
     if matches!(extras.source, Source::Running(_)) {
         eprintln!("note: {UNLISTED_KEYS_WARNING}");
     }
-    eprintln!("note: {FOR_EVERYONE}. {ACL_WARNING}");
+    if !extras.options.only_compares {
+        eprintln!("note: {FOR_EVERYONE}. If no bucket is public, that changes nothing");
+        eprintln!("note: {ACL_WARNING}");
+    }
     // No API reports whether the servers have `KVFS_TRUSTED_PROXIES`, so look for it in the
     // environment of this command instead.
     if variable("KVFS_TRUSTED_PROXIES").is_none()

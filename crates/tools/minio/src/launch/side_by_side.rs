@@ -103,15 +103,17 @@ impl Installation<'_> {
      export AWS_ACCESS_KEY_ID={user} AWS_SECRET_ACCESS_KEY=\"$MINIO_ROOT_PASSWORD\"
      {import} --keep-times --lazy s3://
 3. Stop the applications that write, import the last changes, and compare the stores.
+   Never use --delete or --overwrite after an application has written to kvfs.
      {import} --keep-times --lazy --delete --overwrite s3://
      {import} --lazy --compare s3://
 4. If the comparison exits with 0, point all applications or their load balancer to kvfs, which has
    port {new_port} on this server. Keep MinIO running.
-5. Disable the keys of the applications in MinIO, and let kvfs delete there what it has fetched.
-   This ends the way back.
+   Store the output of `kvfs cluster secret` on another machine, and repeat it with --confirm.
+5. In MinIO, disable the keys of the applications, and remove the expiration, notification and
+   replication rules. Then let kvfs delete there what it has fetched. This ends the way back.
      {import} --free-source s3://
 6. Wait until `kvfs status` says that the source had nothing that this store lacks. Then end the
-   move, and stop MinIO.
+   move, and stop MinIO. Never remove the folders {ON_DISK}, which are the new store.
      kvfs target remove source
 
 ",
@@ -157,6 +159,9 @@ impl Installation<'_> {
                 "Before step 1: the folders {ON_DISK} of the drives have an earlier copy. If that \
                  has never served clients, as after --prepare or a refused start, remove them"
             ));
+        }
+        if self.blockers.is_empty() {
+            notes.push("The check has found no further variable that you must change".into());
         }
         let blockers = self.blockers.iter();
         notes.extend(blockers.map(|blocker| format!("Before step 1: {blocker}")));

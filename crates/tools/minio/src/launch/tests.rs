@@ -242,12 +242,17 @@ fn the_check_of_a_cluster_prints_its_own_steps_and_blockers() {
         "KVFS_CLIENT=@/d1/.kvfs/.kvfs/client.toml\n",
         "kvfs import --from https://m1:9000 --lazy --compare s3://",
         "kvfs import --from https://m1:9000 --free-source s3://",
+        "Never use --delete or --overwrite after",
+        "`kvfs cluster secret`",
+        "remove the expiration, notification and",
+        "Never remove the folders .kvfs,",
         "MINIO_IDENTITY_LDAP_SERVER_ADDR",
         "MINIO_KMS_KES_ENDPOINT",
     ] {
         assert!(found.contains(expected), "{expected}: {found}");
     }
     assert!(!found.contains("hidden"), "{found}");
+    assert!(!found.contains("no further variable"), "{found}");
 }
 
 #[test]
@@ -262,6 +267,7 @@ fn a_store_beside_minio_is_never_hidden_by_a_new_one() {
         (BOTH,   "http://m{1...3}@/d{1...2}",    "by http://m{1...3}@/d{1...2}/.kvfs"),
         (BOTH,   "@/d1/.kvfs",                   "@/d1/.kvfs/.kvfs ["),
         (BOTH,   "--check @/d1",                 "--from http://127.0.0.1:9000 --keep-times"),
+        (BOTH,   "--check @/d1",                 "no further variable that you must change"),
         (BOTH,   "--check --address m:80 @/d1",  "`--address m:580`"),
         (BOTH,   "--check @/d{1...4}",           "set MINIO_STORAGE_CLASS_STANDARD=EC:2"),
     ];

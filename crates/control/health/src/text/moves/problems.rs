@@ -19,7 +19,8 @@ const FOR_ONE_OBJECT: &str = "If the error names an object, repair that at the s
                               give it up here with `kvfs rm`";
 
 /// The fetch writes to all drives, so a further disk does not help while one of them is too full.
-const ADD_DISKS: &str = "add disks and run `kvfs disk drain` for the fullest shared ones";
+const ADD_DISKS: &str = "add disks. The fullest drive limits the fetch, so then move this store's \
+                         data off the fullest shared drives with `kvfs disk drain`";
 
 pub(crate) fn sentence(problem: &MoveProblem) -> String {
     let target = &problem.target;
@@ -33,7 +34,10 @@ pub(crate) fn sentence(problem: &MoveProblem) -> String {
     match &problem.fault {
         MoveFault::NoTarget => waits("a recovery has lost that target"),
         MoveFault::Source(error) => waits(&error.to_string()),
-        MoveFault::NoSpace { .. } => waits("no further object fits on the disks"),
+        MoveFault::NoSpace { .. } => waits(
+            "no further object fits in the space that it may use; on shared drives, it leaves up \
+             to half of the free space to the source",
+        ),
         MoveFault::Store(error) => waits(&format!("this store cannot write its objects ({error})")),
         MoveFault::LacksData {
             objects, example, ..
@@ -108,7 +112,8 @@ pub(crate) fn step(problem: &MoveProblem) -> Step {
         }
         MoveFault::NoSpace { is_freeing: false } => format!(
             "once all applications use this store, let kvfs delete at the source what is safely \
-             here, with `{free}`. Otherwise {ADD_DISKS}"
+             here, with `{free}`. If the source must stay complete, or is on other drives, \
+             {ADD_DISKS}"
         ),
         MoveFault::NoSpace { is_freeing: true } => format!(
             "wait while the source releases the space of deleted objects, which takes some \

@@ -264,23 +264,22 @@ impl Store {
     ) -> Result<String> {
         let fit = Fit::of(sizes, &self.space, &self.disks, may_free);
         let mut line = format!(
-            "{} of objects take about {} on the disks with {}, and {} are free for them",
+            "{} of objects remain to be copied, and take about {} of raw disk space with {}. kvfs \
+             may use {} of the free space",
             human(sizes.all_bytes),
             human(fit.needed_bytes),
             self.space.redundancy,
             human(fit.free_bytes)
         );
-        if fit.needed_bytes <= fit.free_bytes {
-            return Ok(format!("space: {line}"));
-        }
-        if may_free {
+        if may_free && fit.needed_bytes > fit.free_bytes {
             line += &format!(
-                ", or about {} with --free-source if the source is on these drives",
+                ", because it keeps a reserve and leaves up to half to a source on these drives. \
+                 Freeing such a source makes that about {}",
                 human(fit.after_freeing_bytes)
             );
-            if fit.needed_bytes <= fit.after_freeing_bytes {
-                return Ok(format!("space: {line}"));
-            }
+        }
+        if let Some(verdict) = fit.verdict() {
+            return Ok(format!("space: {verdict}. {line}"));
         }
         if self.has_own_redundancy(buckets).await {
             return Ok(format!(
@@ -294,7 +293,9 @@ impl Store {
             match fit.once_compressed(sizes, share) {
                 Compressed::Fits(bytes) => {
                     let size = human(bytes);
-                    return Ok(format!("space: {line}; compressed, they take about {size}"));
+                    return Ok(format!(
+                        "space: {line}; compressed, they take about {size}, which fits"
+                    ));
                 }
                 Compressed::MayFit => {
                     return Ok(format!(
@@ -458,6 +459,17 @@ impl Fit {
         }
     }
 
+    /// Says how the versions fit without compression, if they do.
+    fn verdict(&self) -> Option<&'static str> {
+        if self.needed_bytes <= self.free_bytes {
+            Some("the objects fit")
+        } else if self.needed_bytes <= self.after_freeing_bytes {
+            Some("the objects fit with --free-source, if the source is on these drives")
+        } else {
+            None
+        }
+    }
+
     /// Judges the versions by the `share` of their space that their sample keeps.
     fn once_compressed(&self, sizes: &Sizes, share: Option<Share>) -> Compressed {
         let Some(share) = share else {
@@ -545,6 +557,21 @@ mod tests {
         // Another bucket has yet to fetch 40 MiB.
         counted.add_other_fetches(100 * MIB);
         assert_eq!(fit(&counted.needed, 480, true)[0], 150);
+    }
+
+    #[test]
+    fn the_verdict_says_whether_the_source_must_be_freed() {
+        let verdict = |needed_bytes: u64| {
+            let fit = Fit {
+                needed_bytes,
+                free_bytes: 100,
+                after_freeing_bytes: 200,
+            };
+            fit.verdict()
+        };
+        assert_eq!(verdict(100), Some("the objects fit"));
+        assert!(verdict(200).unwrap().contains("with --free-source"));
+        assert_eq!(verdict(201), None);
     }
 
     #[test]

@@ -42,6 +42,9 @@ const NO_WRITERS: &str = "first disable all access keys of the source except the
 const NO_LAST_RUN: &str = "later imports of these buckets refuse --delete and --overwrite, and \
     copy neither settings nor users, so import those first";
 
+/// What the user must know before allowing the deletes.
+const WARNINGS: [&str; 3] = [NO_WAY_BACK, NO_WRITERS, NO_LAST_RUN];
+
 /// Shows what the servers would delete for these buckets, and allows it if the user agrees.
 pub(super) async fn run(
     session: &mut Session<'_>,
@@ -93,14 +96,14 @@ pub(super) async fn run(
         let text = "the servers now delete at the source what is safely here";
         writeln!(out, "{text}; `kvfs status` shows the progress")
     })?;
-    ensure!(
-        is_allowed,
-        WrongUsage(format!(
-            "to let the servers delete at the source, add --yes. But {NO_WRITERS}. Also, \
-             {NO_WAY_BACK}. And {NO_LAST_RUN}. Nothing was changed"
-        ))
-    );
-    Ok(())
+    if is_allowed {
+        return Ok(());
+    }
+    for warning in WARNINGS {
+        eprintln!("warning: {warning}");
+    }
+    let advice = "to let the servers delete at the source, add --yes. Nothing was changed";
+    Err(WrongUsage(advice.into()).into())
 }
 
 /// Fails unless the command lists the store at which the servers would delete.
@@ -206,9 +209,9 @@ fn confirm(session: &Session<'_>, previews: &[Preview], yes: bool) -> Result<boo
             versions(without_copy)
         ));
     }
-    loss.warnings.push(NO_WAY_BACK.into());
-    loss.warnings.push(NO_WRITERS.into());
-    loss.warnings.push(NO_LAST_RUN.into());
+    for warning in WARNINGS {
+        loss.warnings.push(warning.into());
+    }
     loss.offer(session, yes)
 }
 

@@ -151,7 +151,7 @@ mod tests {
                 node: NodeId(id),
                 pool: *pool,
                 writable_bytes: *writable_bytes,
-                used_bytes: 1000,
+                used_bytes: 1 << 30,
                 own_bytes: 0,
             });
         }

@@ -2,8 +2,9 @@
 //! source.
 //!
 //! The source needs free space until it is switched off. So the fetch leaves each drive half of the
-//! space that was writable at the first import. It never leaves more than the other files take, so
-//! a drive that has none, or whose source was freed, can be filled up to its reserve.
+//! space that was writable at the first import, but never more than the other files take. That
+//! space shrinks in proportion to those files. So a move that fits in the end also fits on the way,
+//! even if the copies take more space than their originals.
 //!
 //! Clients of either store can use up the other half, and freeing gives back only what was fetched.
 //! So the operator can halve the space that is left free, by allowing the freeing once more.
@@ -51,8 +52,14 @@ impl FetchSpace {
     /// joined after the first import keeps only its reserve.
     pub fn usable_bytes(&self, disk: &DiskSpace) -> u64 {
         let initial = self.initial.iter().find(|(node, _)| *node == disk.node);
-        let half = initial.map_or(0, |(_, bytes)| bytes / 2);
-        let kept = half.min(disk.other_bytes(&self.disks));
+        let initial = initial.map_or(0, |(_, bytes)| *bytes);
+        let capacity = disk.used_bytes.saturating_add(disk.writable_bytes);
+        let used_at_first = capacity.saturating_sub(initial).max(1);
+        let other = disk.other_bytes(&self.disks);
+
+        let remaining = u128::from(other.min(used_at_first));
+        let part_of_half = (u128::from(initial / 2) * remaining).div_ceil(used_at_first.into());
+        let kept = other.min(part_of_half as u64);
         disk.writable_bytes.saturating_sub(kept)
     }
 }
@@ -69,7 +76,9 @@ mod tests {
             ("beside a full source",       200,     200,      800,  0,   100),
             ("half of the space is used",  200,     100,      900,  100, 0),
             ("clients have written more",  200,     40,       960,  160, 0),
-            ("the source is partly freed", 200,     400,      600,  100, 300),
+            ("the source is partly freed", 200,     400,      600,  100, 337),
+            ("the copies are larger",      200,     80,       920,  720, 55),
+            ("few other files",            990,     990,      10,   0,   980),
             ("the source is empty",        200,     150,      850,  850, 150),
             ("a drive of its own",         1000,    300,      700,  700, 300),
         ];

@@ -1,7 +1,7 @@
 //! kvfs as a replacement for MinIO.
 
 use anyhow::Result;
-use harness::{Scale, scenario};
+use harness::scenario;
 use needs::Need;
 
 use crate::scripts::{self, BOTO3, MINIO};
@@ -245,9 +245,7 @@ fn a_copy_that_root_prepares_belongs_to_the_user_of_minio() {
 #[ignore = "soak test"]
 fn the_printed_steps_move_a_full_cluster_soak() {
     let needs = [BOTO3, MINIO, Need::Namespaces, Need::Mounts];
-    let drive_mib = if Scale::Soak.is_small() { 256 } else { 512 };
-    let script = format!("minio_side_by_side.py {drive_mib} namespaces");
-    scenario::run(&needs, scripts::python(&script));
+    scenario::run(&needs, scripts::python("minio_side_by_side.py namespaces"));
 }
 
 #[test]

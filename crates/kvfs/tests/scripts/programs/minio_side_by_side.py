@@ -1,7 +1,4 @@
-"""The steps that `--check` prints move a full MinIO cluster onto its own drives, while an application uses it.
-
-The first argument is the size of each of the six drives, in MiB.
-"""
+"""The steps that `--check` prints move a full MinIO cluster onto its own drives, while an application uses it."""
 
 import datetime
 import json
@@ -9,7 +6,6 @@ import os
 import re
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 from machines import Place, isolate, shell
@@ -18,7 +14,8 @@ from moves import MAY_END, Application, total, until_fetched
 from stores import KVFS, Store, compare, start_server, until
 
 isolate()
-DRIVE_BYTES = int(sys.argv[1]) << 20
+# On smaller drives, the ballast and the metadata would take most of the free space.
+DRIVE_BYTES = 1 << 30
 ROOT, URLS = ("admin", "the root password"), "http://minio{1...3}/run/host/data{1...2}"
 VARIABLES = dict(
     PATH=f"{os.getcwd()}/bin:{os.environ['PATH']}",

@@ -52,7 +52,7 @@ impl Machine<'_> {
         }
 
         if let BodyKind::Remote(move_id) = body.kind {
-            self.forget_remote_body(move_id, id)?;
+            self.forget_remote_body(move_id, id, since)?;
         }
         self.delete_encoding(id)?;
         self.delete(Table::Bodies, &keys::position(id))?;

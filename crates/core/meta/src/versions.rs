@@ -415,10 +415,8 @@ impl Machine<'_> {
         self.count_version(name, found.at, Usage::minus, found.row.object.size)?;
 
         let body = found.row.object.body;
-        if let BodyKind::Remote(move_id) = self.drop_use(body, name)?
-            && self.gives_up_remote_body(move_id, body, name)?
-        {
-            self.given_up = Some(body);
+        if let BodyKind::Remote(move_id) = self.drop_use(body, name)? {
+            self.drop_remote_version(move_id, body, name)?;
         }
         Ok(())
     }

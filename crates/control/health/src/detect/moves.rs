@@ -53,7 +53,8 @@ fn loss(state: &MoveState, status: &ClusterStatus, leader: &LeaderFacts) -> Opti
         objects: state.lost.count,
         example: example.cloned(),
         is_held: status.hold_deletes.is_some(),
-        may_import: state.has_bucket && state.freeing == Freeing::NotAllowed,
+        has_bucket: state.has_bucket,
+        may_delete: state.freeing == Freeing::NotAllowed,
     })
 }
 

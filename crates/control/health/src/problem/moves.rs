@@ -33,8 +33,12 @@ pub enum MoveFault {
     /// The store cannot write the fetched bytes because of this error.
     Store(String),
     /// The source lacks this many objects that were not fetched. While deletes are on hold, the
-    /// disks may still have their bytes. Until freeing is allowed, an import can mend the loss.
-    LacksData { objects: u64, example: Option<LostObject>, is_held: bool, may_import: bool },
+    /// disks may still have their bytes. An import can mend the loss while the bucket exists here,
+    /// but it may delete only until freeing is allowed.
+    LacksData {
+        objects: u64, example: Option<LostObject>, is_held: bool, has_bucket: bool,
+        may_delete: bool,
+    },
     /// A lifecycle rule of the source expires objects.
     Expires,
     /// The permission to free the source is from before a restore or a recovery.

@@ -270,6 +270,43 @@ fn each_fault_of_a_move_has_a_warning_with_its_step() {
 }
 
 #[test]
+fn the_advice_for_a_loss_begins_with_the_steps_that_delete_nothing() {
+    let (drives, import) = ("has all its drives", "--keep-times --lazy s3://photos`");
+    let cases: [(&[Change], &[&str]); 4] = [
+        (&[lost], &[drives, import, "--delete", "kvfs rm"]),
+        (&[lost, freeing], &[drives, import, "kvfs rm"]),
+        (&[lost, held], &[drives, "kvfs rm"]),
+        (&[lost, removed], &[drives, "kvfs rm"]),
+    ];
+    for (changes, expected) in cases {
+        let text = status(changes).warnings.remove(0).next.unwrap().text;
+        let mut found = vec![drives, import, "--delete", "kvfs rm"];
+        found.retain(|words| text.contains(*words));
+        found.sort_by_key(|words| text.find(*words));
+        assert_eq!(found, expected, "{text}");
+    }
+}
+
+#[test]
+fn the_status_names_the_buckets_that_are_freed_if_others_are_not() {
+    let same_target: Change = |status| status.moves[1].source = "source".into();
+    let frees = "kvfs deletes at the source what is safely here; 0 versions";
+
+    let summary = status(&[second_key, same_target, freeing]).health.unwrap();
+    let [_, first, second] = &summary.moves[..] else {
+        panic!("{:?}", summary.moves);
+    };
+    assert!(first.starts_with(&format!("photos: {frees}")), "{first}");
+    assert!(second.starts_with("docs: kvfs deletes nothing"), "{second}");
+
+    let summary = status(&[freeing, second_key, same_target]).health.unwrap();
+    let [_, both] = &summary.moves[..] else {
+        panic!("{:?}", summary.moves);
+    };
+    assert!(both.starts_with(frees), "{both}");
+}
+
+#[test]
 fn an_end_check_that_waits_for_backups_says_so() {
     let warnings = with_backups_every(Duration::ZERO, &[unprotected_copy]).warnings;
     let warning = warnings.iter().find(|found| found.code == Code::MoveWaits);

@@ -37,7 +37,7 @@ pub(crate) fn describe(status: &ClusterStatus, code: HealthCode) -> Vec<String> 
         if sum(moves, |state| state.remote).count > 0 {
             sentences.push(progress(moves, &source));
             sentences.extend(comparison(moves));
-            sentences.push(freeing(moves));
+            sentences.extend(freeing(moves));
             continue;
         }
         let buckets = buckets(moves, |_| true);
@@ -46,7 +46,7 @@ pub(crate) fn describe(status: &ClusterStatus, code: HealthCode) -> Vec<String> 
             .iter()
             .any(|state| state.freeing != Freeing::NotAllowed)
         {
-            sentences.push(freeing(moves));
+            sentences.extend(freeing(moves));
         }
         sentences.push(end(moves, target, status, code));
     }
@@ -94,29 +94,40 @@ fn comparison(moves: &[&MoveState]) -> Option<String> {
     })
 }
 
-fn freeing(moves: &[&MoveState]) -> String {
-    let is_any = |wanted: Freeing| moves.iter().any(|state| state.freeing == wanted);
-    if moves
-        .iter()
-        .all(|state| state.freeing == Freeing::NotAllowed)
-    {
-        return "kvfs deletes nothing at the source until you allow that with `kvfs import \
-                --free-source`"
-            .into();
+/// Says whether kvfs deletes at the source. If the buckets differ in that, each sentence names its
+/// own.
+fn freeing(moves: &[&MoveState]) -> Vec<String> {
+    let mut by_phrase: BTreeMap<&str, Vec<&MoveState>> = BTreeMap::new();
+    for &state in moves {
+        let phrase = match state.freeing {
+            Freeing::NotAllowed => {
+                "kvfs deletes nothing at the source until you allow that with `kvfs import \
+                 --free-source`"
+            }
+            Freeing::Allowed => "kvfs deletes at the source what is safely here",
+            Freeing::OnHold => "deletes at the source wait until the hold ends",
+            Freeing::Restored | Freeing::Halted(_) => "deletes at the source have stopped",
+        };
+        by_phrase.entry(phrase).or_default().push(state);
     }
-    let freed = sum(moves, |state| state.freed);
-    let state = if is_any(Freeing::Allowed) {
-        "kvfs deletes at the source what is safely here"
-    } else if is_any(Freeing::OnHold) {
-        "deletes at the source wait until the hold ends"
-    } else {
-        "deletes at the source have stopped"
-    };
-    format!(
-        "{state}; {} deleted there so far ({})",
-        counted_as(freed.count, "version was", "versions were"),
-        human(freed.bytes)
-    )
+
+    let mut sentences = Vec::new();
+    for (phrase, alike) in &by_phrase {
+        let mut text = (*phrase).to_string();
+        if by_phrase.len() > 1 {
+            text = format!("{}: {text}", buckets(alike, |_| true));
+        }
+        if alike[0].freeing != Freeing::NotAllowed {
+            let freed = sum(alike, |state| state.freed);
+            text += &format!(
+                "; {} deleted there so far ({})",
+                counted_as(freed.count, "version was", "versions were"),
+                human(freed.bytes)
+            );
+        }
+        sentences.push(text);
+    }
+    sentences
 }
 
 /// Says whether the source may be switched off, once all bytes are fetched.

@@ -202,11 +202,13 @@ impl Machine<'_> {
         Ok(id)
     }
 
-    /// Removes the rows of a remote body that leaves the trash, and drops its staged parts.
+    /// Removes the rows of a remote body that leaves the trash, and drops its staged parts. The
+    /// body has been in the trash `since` this position.
     pub(crate) fn forget_remote_body(
         &mut self,
         move_id: LogPosition,
         id: LogPosition,
+        since: LogPosition,
     ) -> Result<(), CommandError> {
         for (number, part) in query::parts(&*self.tables, id)? {
             self.delete(Table::Parts, &keys::part(id, number))?;
@@ -216,27 +218,38 @@ impl Machine<'_> {
         let row = self.remote_row(move_id, id)?;
         let of = of_bucket(&*self.tables, &row.bucket)?.filter(|of| of.id == move_id);
         let mut of = of.ok_or_else(|| contradiction(format!("body {id} belongs to no move")))?;
+        if row.loss.is_some() {
+            self.forget_lost_original(move_id, &row.version, since)?;
+        }
         self.settle_remote_body(&mut of, id, &row, None)?;
         self.put_move(&row.bucket, &of)
     }
 
-    /// Returns whether a history must not keep a remote body whose version `name` the current
-    /// change removes, because the source lacks the original. An import removes its own copy only
-    /// for that reason, and by deleting a lost version the administrator gives it up. Nobody else
-    /// can bypass a history in this way.
-    pub(crate) fn gives_up_remote_body(
-        &self,
+    /// Handles the removal of a version of `name` that has the remote body `id`.
+    ///
+    /// A history must not keep that body if the version goes because the source lacks the original.
+    /// An import removes its own copy only for that reason, and by deleting a lost version the
+    /// administrator gives it up. Nobody else can bypass a history in this way.
+    pub(crate) fn drop_remote_version(
+        &mut self,
         move_id: LogPosition,
         id: LogPosition,
         name: &ObjectName,
-    ) -> Result<bool, CommandError> {
-        if !self.is_administrator {
-            return Ok(false);
-        }
+    ) -> Result<(), CommandError> {
         let row = self.remote_row(move_id, id)?;
+        let is_lost = row.loss.is_some();
         let is_own_copy =
             row.bucket == name.bucket && row.version.key.as_bytes() == name.key.as_bytes();
-        Ok(row.loss.is_some() || self.is_import && is_own_copy)
+
+        // A history or a copy can keep the body until the source has the original again.
+        if is_lost && is_own_copy {
+            let at = self.at;
+            self.forget_lost_original(move_id, &row.version, at)?;
+        }
+        if self.is_administrator && (is_lost || self.is_import && is_own_copy) {
+            self.given_up = Some(id);
+        }
+        Ok(())
     }
 
     /// Records that the source lacks the original of a remote body, or has it again.
@@ -246,7 +259,15 @@ impl Machine<'_> {
         id: LogPosition,
         loss: Option<Loss>,
     ) -> Result<(), CommandError> {
-        let (_, mut row) = self.unfetched(of, id)?;
+        // The report of a failed read can arrive after the delete that this failure has caused. So
+        // a body in the trash can become lost, and then it stays lost.
+        let kind = BodyKind::Remote(of.id);
+        let may_change = |body: BodyRow| body.kind == kind && (body.uses > 0 || loss.is_some());
+        if !self.body(id)?.is_some_and(may_change) {
+            return Err(refused(MoveRefusal::NotRemote));
+        }
+
+        let mut row = self.remote_row(of.id, id)?;
         self.count_loss(of, id, &row, loss.is_some())?;
         row.loss = loss;
         self.put(Table::Cluster, &keys::remote_body(of.id, id), &row)

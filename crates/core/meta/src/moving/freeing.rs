@@ -2,8 +2,9 @@
 //!
 //! [`verdicts`] is the only place that allows such a delete. It requires all of these conditions:
 //!
-//! 1. An import has recorded exactly this version, since the bucket was last removed here, and
-//!    since an import has last removed a version of its key.
+//! 1. An import has recorded exactly this version, since the bucket was last removed here, since an
+//!    import has last removed a version of its key, and since a copy of it was last removed while
+//!    the source lacked it.
 //! 2. No remote body names it.
 //! 3. Its copy has its full redundancy, on disks that respond.
 //! 4. The metadata backup on the disks has the fetch or the delete of that copy, and the operator's

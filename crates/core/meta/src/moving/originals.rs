@@ -4,6 +4,9 @@
 //! copies too, but only so that both stores become equal. That gives nothing up, so it ends the
 //! records of all originals with that key, and the import's next round adopts the remaining copies
 //! again. If it is interrupted, the originals stay in the source.
+//!
+//! The removal of a copy whose original the source lacks ends that record too. Such a copy is
+//! removed because it cannot be read, and the source may only have lacked a drive.
 
 use domain::change::moving::Adoption;
 use domain::moving::{MAX_BATCH, MoveRow, OriginalRow, SourceVersion};
@@ -97,6 +100,28 @@ impl Machine<'_> {
             let key = keys::import_removal(of.id, name.key.as_bytes());
             let at = self.at;
             self.put(Table::Cluster, &key, &at)?;
+        }
+        Ok(())
+    }
+
+    /// Ends the record of an original that the source lacks, and whose copy was removed at
+    /// `removed_at`, unless an import has recorded it since. The row stays, because it counts the
+    /// remote bodies. While it counts one, no gateway can be acting on a verdict.
+    pub(super) fn forget_lost_original(
+        &mut self,
+        move_id: LogPosition,
+        version: &SourceVersion,
+        removed_at: LogPosition,
+    ) -> Result<(), CommandError> {
+        let key = keys::original(move_id, version);
+        if let Some(mut row) = self.get::<OriginalRow>(Table::Cluster, &key)?
+            && row.recorded_at < removed_at
+        {
+            debug_assert!(row.remote_bodies > 0, "the row counts the lost body");
+            // No removal of the bucket is earlier than this, so the row describes no version.
+            row.recorded_at = LogPosition::default();
+            row.changed_at = self.at;
+            self.put(Table::Cluster, &key, &row)?;
         }
         Ok(())
     }

@@ -18,6 +18,10 @@ use crate::text::figures::some_of;
 const FOR_ONE_OBJECT: &str = "If the error names an object, repair that at the source, or else \
                               give it up here with `kvfs rm`";
 
+/// A source that has started on an empty drive responds as if its objects had been deleted.
+const CHECK_THE_SOURCE: &str = "first check that the source is the right store, and has all its \
+                                drives. If the objects return there, kvfs finds them by itself";
+
 /// The fetch writes to all drives, so a further disk does not help while one of them is too full.
 const ADD_DISKS: &str = "add disks. The fullest drive limits the fetch, so then move this store's \
                          data off the fullest shared drives with `kvfs disk drain`";
@@ -128,10 +132,11 @@ pub(crate) fn step(problem: &MoveProblem) -> Step {
         MoveFault::LacksData {
             example,
             is_held,
-            may_import,
+            has_bucket,
+            may_delete,
             ..
         } => {
-            let way_back = way_back(problem, *is_held, *may_import);
+            let way_back = way_back(problem, *is_held, *has_bucket, *may_delete);
             return give_up_lost(&way_back, example.as_ref());
         }
         MoveFault::Expires => {
@@ -176,18 +181,35 @@ pub(crate) fn step(problem: &MoveProblem) -> Step {
 }
 
 /// Returns the ways to get lost objects back, which the operator must try before giving them up.
-fn way_back(problem: &MoveProblem, is_held: bool, may_import: bool) -> String {
+/// Those that delete nothing come first.
+fn way_back(problem: &MoveProblem, is_held: bool, has_bucket: bool, may_delete: bool) -> String {
+    let import = |options: &str| import_command(problem.url.as_deref(), options, &problem.buckets);
+    let mut ways = vec![CHECK_THE_SOURCE.to_string()];
     if is_held {
-        "if the store has fetched them after this metadata was saved, the disks still have their \
-         bytes, so restore later metadata"
-            .into()
-    } else if may_import {
-        let options = "--keep-times --lazy --delete --overwrite";
-        let import = import_command(problem.url.as_deref(), options, &problem.buckets);
-        format!("only if no application has switched to this store yet, run `{import}`")
-    } else {
-        "if the source has a backup, put the objects back there".into()
+        ways.push(
+            "If this store has fetched them after this metadata was saved, the disks still have \
+             their bytes, so restore later metadata"
+                .into(),
+        );
+        return ways.join(". ");
     }
+
+    if has_bucket {
+        ways.push(format!(
+            "If they were overwritten at the source, copy the new contents with `{}`",
+            import("--keep-times --lazy")
+        ));
+    }
+    ways.push(if has_bucket && may_delete {
+        format!(
+            "If they were deleted there, and only if no application has switched to this store \
+             yet, run `{}`",
+            import("--keep-times --lazy --delete --overwrite")
+        )
+    } else {
+        "If the source has a backup, put the objects back there".into()
+    });
+    ways.join(". ")
 }
 
 /// Returns the step that gives up lost content, after the `way_back` has failed.

@@ -6,10 +6,10 @@ use domain::change::{BadCopy, Change, NewBody, Refusal};
 use domain::hold::{Hold, HoldCause};
 use domain::moving::freeing::Verdict::{Degraded, Free, Remote, Safe, Unknown, Unsaved};
 use domain::moving::freeing::{EndCheck, Freeing, Halt, SourceRules};
-use domain::moving::{MoveRefusal, SourceVersion, Stall};
+use domain::moving::{Loss, MoveRefusal, SourceVersion, Stall};
 use domain::record::RepairCause;
 use domain::version::{VersionId, Versioning};
-use domain::{Incarnation, NodeId};
+use domain::{Incarnation, LogPosition, NodeId};
 use meta::{Command, moving, query};
 
 use super::{Store, TARGET, original, refused, remote, target};
@@ -163,6 +163,88 @@ fn the_delete_of_an_unreadable_copy_does_not_free_its_original() {
     assert_eq!(store.verdict(&version), Safe);
 
     store.allow();
+    store.save();
+    assert_eq!(store.verdict(&version), Free);
+}
+
+/// Returns a store that has the permission to free its one version, with the remote body of that.
+fn unfetched() -> (Store, SourceVersion, LogPosition) {
+    let mut store = Store::moving();
+    let version = original("k", "1", 2);
+    let body = store.import(&version);
+    store.allow();
+    (store, version, body)
+}
+
+fn lose(store: &mut Store, body: LogPosition) {
+    let loss = Some(Loss::Missing);
+    store.step(MoveStep::NoteLoss { body, loss }).unwrap();
+}
+
+#[test]
+fn an_original_that_was_given_up_as_lost_stays_until_it_is_imported_again() {
+    for is_reported_late in [false, true] {
+        let (mut store, version, body) = unfetched();
+        if !is_reported_late {
+            lose(&mut store, body);
+        }
+        store.cluster.delete("k").unwrap();
+        if is_reported_late {
+            lose(&mut store, body);
+        }
+        let found = MoveStep::NoteLoss { body, loss: None };
+        assert_eq!(store.step(found), refused(MoveRefusal::NotRemote));
+        store.empty_trash();
+        store.save();
+        assert_eq!(store.verdict(&version), Unknown, "{is_reported_late}");
+
+        let body = store.import(&version);
+        store.fetch(body, b"ab").unwrap();
+        store.save();
+        assert_eq!(store.verdict(&version), Free);
+    }
+}
+
+#[test]
+fn a_lost_original_stays_whichever_version_of_its_body_is_given_up() {
+    for is_copy_given_up in [false, true] {
+        let (mut store, version, body) = unfetched();
+        let copy = put("copy", NewBody::Share(body), 2);
+        store.cluster.change(copy).unwrap();
+        if is_copy_given_up {
+            store.cluster.delete("k").unwrap();
+            lose(&mut store, body);
+            store.cluster.delete("copy").unwrap();
+        } else {
+            lose(&mut store, body);
+            store.cluster.delete("k").unwrap();
+            store.fetch(body, b"ab").unwrap();
+        }
+        store.empty_trash();
+        store.save();
+        assert_eq!(store.verdict(&version), Unknown, "{is_copy_given_up}");
+    }
+}
+
+#[test]
+fn a_lost_body_in_the_trash_does_not_undo_a_later_import() {
+    let (mut store, version, body) = unfetched();
+    lose(&mut store, body);
+    store.cluster.delete("k").unwrap();
+    let body = store.import(&version);
+    store.fetch(body, b"ab").unwrap();
+    store.empty_trash();
+    store.save();
+    assert_eq!(store.verdict(&version), Free);
+}
+
+#[test]
+fn a_loss_that_has_ended_does_not_keep_an_original() {
+    let (mut store, version, body) = unfetched();
+    lose(&mut store, body);
+    store.step(MoveStep::NoteLoss { body, loss: None }).unwrap();
+    store.cluster.delete("k").unwrap();
+    store.empty_trash();
     store.save();
     assert_eq!(store.verdict(&version), Free);
 }

@@ -1,5 +1,7 @@
 //! What only the source has is never denied, never called safe, and not lost in a rollback.
 
+use std::collections::BTreeMap;
+
 use admin_api::status::data_health::HealthCode;
 use admin_api::status::warning::WarningCode;
 use anyhow::Result;
@@ -9,10 +11,11 @@ use offsite::{BackupRunReport, Catalog, UnreadableObject};
 
 use super::disasters::{RECOVER, RECOVER_BY_FORCE, RESUME, missing_at_source};
 use super::model::Object;
-use super::world::World;
+use super::world::{FREES_WITHIN, World, lazy};
 use super::{LARGE, PLAIN, SMALL, SPACE_FOR_SMALL, simulate};
 use crate::operations::backups::other_site::OtherSite;
 use crate::operations::until_verdict;
+use crate::support::pass;
 
 #[test]
 fn a_source_that_is_down_or_lacks_the_bucket_has_lost_nothing() {
@@ -86,6 +89,36 @@ fn the_status_names_the_versions_that_share_a_lost_object() {
         assert!(world.delete_version(PLAIN, "twin", 0).await);
         until_health(world, HealthCode::Safe).await;
         assert_eq!(world.moves()[0].remote.count, 0);
+    });
+}
+
+#[test]
+fn an_object_that_was_given_up_while_the_source_lacked_its_drive_is_not_freed() {
+    simulate(async |world| {
+        world.switch_with(&[("a", SMALL)]).await;
+        world.allow_freeing().await;
+        let drive = world.source.state().buckets.remove(PLAIN).unwrap();
+        let empty = BTreeMap::new();
+        world.source.state().buckets.insert(PLAIN.into(), empty);
+        world.expect_status("GET /plain/a", 500).await;
+        let lacks = WarningCode::SourceLacksData;
+        world.until_warning(lacks, "has all its drives").await;
+
+        world.source.crash();
+        assert!(world.delete_version(PLAIN, "a", 0).await);
+        world.source.state().buckets.insert(PLAIN.into(), drive);
+        world.source.start();
+        let incomplete = WarningCode::MoveIncomplete;
+        world.until_warning(incomplete, "such as a").await;
+        pass(FREES_WITHIN).await;
+        assert_eq!(world.source.freed(), 0);
+
+        world.import(lazy()).await;
+        world.model = world.source.model();
+        world.check_list(PLAIN).await;
+        world.fetch_all().await;
+        world.until_freed(1).await;
+        world.check_all().await;
     });
 }
 

@@ -1,7 +1,9 @@
 //! Lists a bucket in the source and in the target of an import side by side, key by key.
 //!
 //! If the bucket has a [move](domain::moving), each version of the source also gets its *verdict*,
-//! which says what the move has of it. One request asks for the verdicts of many keys.
+//! which says what the move has of it. One request asks for the verdicts of many keys. A copy that
+//! was made from another address gets the verdict on its original, which shows whether it belongs
+//! to the move.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, VecDeque};
@@ -40,6 +42,8 @@ impl<'a> BothLists<'a> {
         let transfer = &job.transfer;
         let mut source = Listing::new(&transfer.source, &job.bucket, prefix, job.has_versions);
         let mut target = Listing::new(&transfer.target, &job.bucket, prefix, job.has_versions);
+        // The time of a copy can be needed to name its original.
+        target.wants_exact_times |= job.moving.is_from_source;
         let theirs = source.next_in_source().await?;
         let ours = match target.next().await {
             Err(error) if error.is_not_found() && transfer.options.only_compares => None,
@@ -88,6 +92,9 @@ impl<'a> BothLists<'a> {
             }
             self.ready.push_back(found);
         }
+        if job.moving.is_from_source {
+            self.judge_other_origins().await?;
+        }
         if asked.is_empty() {
             return Ok(());
         }
@@ -96,6 +103,32 @@ impl<'a> BothLists<'a> {
         let versions = self.ready.iter_mut().flat_map(|found| &mut found.source);
         for (version, verdict) in versions.zip(judged.verdicts) {
             version.verdict = Some(verdict);
+        }
+        Ok(())
+    }
+
+    /// Gives the copies that were made from another address the verdicts on their originals.
+    async fn judge_other_origins(&mut self) -> Result<()> {
+        let job = self.job;
+        let mut asked = Vec::new();
+        let mut copies: Vec<&mut Version> = Vec::new();
+        for KeyVersions { key, here, .. } in &mut self.ready {
+            for copy in here {
+                if copy.origin != job.origin
+                    && let Some(original) = copy.original()
+                {
+                    asked.push(original.to_source(key.as_str(), job.has_versions));
+                    copies.push(copy);
+                }
+            }
+        }
+        if asked.is_empty() {
+            return Ok(());
+        }
+
+        let judged = originals::verdicts(&job.transfer.target, &job.bucket, &asked).await?;
+        for (copy, verdict) in copies.into_iter().zip(judged.verdicts) {
+            copy.verdict = Some(verdict);
         }
         Ok(())
     }

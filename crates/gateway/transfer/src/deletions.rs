@@ -36,6 +36,7 @@ pub async fn mass_deletion(
         Err(error) if !error.is_transient() => false,
         known => known?,
     };
+    job.learn_move().await?;
 
     let mut prefixes = prefixes.to_vec();
     prefixes.sort_unstable();
@@ -100,7 +101,10 @@ fn is_deleted(job: &Job, copy: &Version, originals: &[Version]) -> bool {
     let Some(mark) = &copy.mark else {
         return false;
     };
-    let is_protected = mark.is_changed || copy.origin != job.origin;
+    // In a move, any copy may be from an earlier address of the source. Counting one too many only
+    // asks for a confirmation sooner.
+    let may_be_own = job.is_own_copy(copy) || job.moving.is_from_source;
+    let is_protected = mark.is_changed || !may_be_own;
     let is_gone = if job.has_versions {
         originals
             .iter()

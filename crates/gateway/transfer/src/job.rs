@@ -176,7 +176,9 @@ pub(crate) enum Scope {
 pub(crate) struct Moving {
     /// Whether the target is asked what it has recorded of each version of the source.
     pub needs_verdicts: bool,
-    /// Whether the bucket moves from this source, so that the import records its copies.
+    /// Whether the bucket moves from this source.
+    pub is_from_source: bool,
+    /// Whether the import records its copies in the move.
     pub records_originals: bool,
     /// Whether the store may delete at the source, which thereby has lost its authority.
     pub is_moved_in: bool,
@@ -249,6 +251,12 @@ impl Job {
     /// Returns the mark for a copy of the version with this identity.
     pub(crate) fn mark(&self, identity: &str) -> String {
         format!("{identity}@{}", self.origin)
+    }
+
+    /// Returns whether a copy was made from this source. The source of a move can change its
+    /// address, so a copy with another origin counts too if the move has recorded its original.
+    pub(crate) fn is_own_copy(&self, copy: &Version) -> bool {
+        copy.origin == self.origin || copy.is_recorded()
     }
 
     /// Returns a request about the bucket, or about a key in it.

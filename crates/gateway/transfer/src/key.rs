@@ -149,11 +149,8 @@ impl KeyWork<'_> {
     /// Flags the copies that were imported from another source as changed, so that they are
     /// protected like a client's work. Copies of a version that this source also has are exempt.
     fn protect_other_imports(&mut self) {
-        for copy in self
-            .here
-            .iter_mut()
-            .filter(|version| version.origin != self.job.origin)
-        {
+        let job = self.job;
+        for copy in self.here.iter_mut().filter(|copy| !job.is_own_copy(copy)) {
             if let Some(mark) = &mut copy.mark {
                 mark.is_changed |= !self
                     .source
@@ -332,9 +329,9 @@ impl KeyWork<'_> {
 
             let name = kind.name();
             if is_changed && !options.overwrites {
+                let import = self.import_with("--overwrite");
                 self.written_here(format_args!(
-                    "other {name}; a client has changed it in kvfs, and an import with \
-                     --overwrite undoes that change"
+                    "other {name}; a client has changed it in kvfs; to undo that change, {import}"
                 ));
                 continue;
             }
@@ -374,7 +371,8 @@ impl KeyWork<'_> {
             .iter()
             .any(|pair| self.source[pair.0].identity() == mark.id);
         let conflict = if mark.is_changed && !options.overwrites {
-            format!("{NOT_OURS}, so only an import with --delete --overwrite removes it")
+            let import = self.import_with("--delete --overwrite");
+            format!("{NOT_OURS}; to remove it, {import}")
         } else if !options.deletes && has_twin {
             "an import with --delete removes it from kvfs".into()
         } else if !options.deletes {
@@ -525,6 +523,11 @@ impl KeyWork<'_> {
     fn delete_command(&self, id: &str) -> String {
         let id = self.job.has_versions.then_some(id);
         remedy::delete_command(&self.job.bucket, self.key, id)
+    }
+
+    /// Returns the advice to import this key with flags that undo the work of clients.
+    fn import_with(&self, flags: &str) -> String {
+        remedy::import_of_key(&self.job.bucket, self.key, flags)
     }
 
     fn named(&self, what: impl Display) -> String {

@@ -72,6 +72,7 @@ impl Job {
             // Only the administrator sees the URL. But nobody may take a read that the store passes
             // on to the source for a comparison of two copies.
             needs_verdicts: url.is_some() || state.is_moved_in || options.compares_content,
+            is_from_source,
             records_originals: is_from_source && !options.only_compares,
             is_moved_in: state.is_moved_in,
         };
@@ -118,6 +119,7 @@ impl Job {
         let document = to_json(&NewMove { source });
         self.transfer.target.call(&request, &document).await?;
         self.moving.needs_verdicts = true;
+        self.moving.is_from_source = true;
         self.moving.records_originals = true;
         Ok(())
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use domain::moving::SourceVersion;
 use domain::moving::freeing::Verdict;
 use s3_wire::attributes::SourceMark;
-use s3_wire::query::encode;
+use s3_wire::query::{decode, encode};
 use tokio::time::Instant;
 
 use crate::labels::Labels;
@@ -56,7 +56,8 @@ pub struct Version {
     pub(crate) author: Option<String>,
     /// Until this time, a later write could get the same [identity](Self::identity).
     pub(crate) ambiguous_until: Option<Instant>,
-    /// For a version of the source, what the move of its bucket has of it, if that was asked.
+    /// What the move of its bucket has of it, if that was asked. For a copy, this is the verdict on
+    /// its original.
     pub(crate) verdict: Option<Verdict>,
 }
 
@@ -126,6 +127,27 @@ impl Version {
         } else {
             format!("{etag}/{id}")
         }
+    }
+
+    /// Returns the original that the mark of this copy names. If that original has an id, the mark
+    /// lacks its time, so the result is exact only if the copy has kept that time.
+    pub(crate) fn original(&self) -> Option<Self> {
+        let text = |field: &str| String::from_utf8_lossy(&decode(field)).into_owned();
+        let mut fields = self.mark.as_ref()?.id.split('/');
+        let etag = text(fields.next()?);
+        let id = text(fields.next()?);
+        let modified_ms: i64 = match fields.next() {
+            Some(time) => time.parse().ok()?,
+            None => self.modified_ms,
+        };
+        Some(Self {
+            id,
+            etag,
+            bytes: self.bytes,
+            modified_ms,
+            is_marker: self.is_marker,
+            ..Self::default()
+        })
     }
 
     /// Returns the time for which a later write could get the same identity, because the store's

@@ -21,6 +21,11 @@ pub(crate) const AGAIN: &str = "once the cause is gone, run the import again";
 pub(crate) const BY_HAND: &str = "if you need the source's version, download it with an S3 client; \
     then delete it in the source";
 
+/// The condition of all advice to import one key with `--overwrite`. An import takes the key as a
+/// prefix, so the flag applies to longer keys too.
+const UNLESS_OTHERS: &str =
+    "unless clients have changed other keys in kvfs that begin with this key";
+
 /// The reason why a run only reports a difference that an import can repair. It is displayed as its
 /// remedy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,7 +131,20 @@ pub(crate) fn for_other_content(
         (true, true) => "import only this key again with --overwrite",
         (true, false) => "import only this key again with --delete --overwrite",
     };
-    format!("delete the copy with {delete}, and {import}")
+    let advice = format!("delete the copy with {delete}, and {import}");
+    if original.is_recorded() {
+        format!("{advice}, {UNLESS_OTHERS}")
+    } else {
+        advice
+    }
+}
+
+/// Returns the advice to import one key with `flags` that undo the work of clients. In an import of
+/// the whole bucket, they would undo it for all other keys too.
+pub(crate) fn import_of_key(bucket: &str, key: &str, flags: &str) -> String {
+    let url = format!("s3://{bucket}/{key}");
+    let url = shell::quote(&url);
+    format!("import only {url} with {flags}, {UNLESS_OTHERS}")
 }
 
 /// Returns the remedy for a copy whose delete has failed. `retention` is the mode and the date of
@@ -230,7 +248,7 @@ mod tests {
             for_other_content("`kvfs rm b/k`", &original, true, moving)
         };
         assert!(advice(None, false).ends_with("`kvfs rm b/k`, and import again"));
-        assert!(advice(Some(Verdict::Safe), false).ends_with("with --overwrite"));
+        assert!(advice(Some(Verdict::Safe), false).contains("with --overwrite, unless"));
         assert!(!advice(Some(Verdict::Safe), true).contains("kvfs rm"));
     }
 

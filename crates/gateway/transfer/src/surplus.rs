@@ -29,20 +29,25 @@ pub async fn surplus_buckets(transfer: &Transfer, present: &[&str]) -> Result<Ve
     let mut reports = Vec::new();
     for bucket in buckets(&transfer.target).await? {
         if !present.contains(&bucket.as_str()) {
-            reports.extend(examine(&Job::new(transfer.clone(), &bucket)).await?);
+            reports.extend(examine(&mut Job::new(transfer.clone(), &bucket)).await?);
         }
     }
     Ok(reports)
 }
 
-async fn examine(job: &Job) -> Result<Option<Report>> {
-    let origin = match origin(job, true).await {
+async fn examine(job: &mut Job) -> Result<Option<Report>> {
+    let mut origin = match origin(job, true).await {
         // The access key may be allowed to list only current objects, so try that instead.
         Err(error) if !error.is_transient() => origin(job, false).await?,
         found => found?,
     };
     if origin == Origin::OtherSource {
-        return Ok(None);
+        // The source of a move can have had another address.
+        job.learn_move().await?;
+        if !job.moving.is_from_source {
+            return Ok(None);
+        }
+        origin = Origin::ThisSource;
     }
     let is_public = job.is_public_here().await? == Some(true);
 

@@ -23,7 +23,7 @@ const MAX_COMMANDS: usize = 5;
 
 /// The reason that is reported for a recorded version whose copy is gone.
 const REMOVED_HERE: &str = "its copy was deleted or replaced in kvfs; leave it like that if the \
-    applications use kvfs, and otherwise pass --overwrite to copy it again";
+    applications use kvfs";
 
 impl KeyWork<'_> {
     /// Returns why the missing versions must not be copied, with the remedy, if that is so.
@@ -33,7 +33,8 @@ impl KeyWork<'_> {
             return Ok(None);
         };
         if !job.transfer.options.overwrites && self.undoes_removal(plan) {
-            return Ok(Some(REMOVED_HERE.into()));
+            let import = self.import_with("--overwrite");
+            return Ok(Some(format!("{REMOVED_HERE}; to copy it again, {import}")));
         }
 
         let newest = self.here.last().filter(|newest| self.is_clients(newest));
@@ -53,8 +54,8 @@ impl KeyWork<'_> {
             None
         } else {
             Some(format!(
-                "{NOT_OURS}, and the source has another version; pass --overwrite to copy the \
-                 source's version"
+                "{NOT_OURS}, and the source has another version; to copy that version, {}",
+                self.import_with("--overwrite")
             ))
         })
     }

@@ -24,8 +24,8 @@ pub struct Preview {
     pub bucket: String,
     /// The originals that are deleted once they are safely here.
     pub freed: Amount,
-    /// The part of `freed` whose copy was deleted or replaced here, so that the bucket has it in
-    /// neither store afterwards.
+    /// The part of `freed` whose copy was deleted or replaced here. Its content may still be in
+    /// another object, such as a renamed one or that of a fork.
     pub without_copy: Amount,
     /// The originals that stay until their retention or their legal hold ends.
     pub locked: Amount,

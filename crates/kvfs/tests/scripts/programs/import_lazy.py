@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import subprocess
+import tempfile
 import threading
 import time
 import urllib.parse
@@ -124,6 +125,43 @@ def overwrite(written_at: float) -> None:
     assert content("both", "outdated") == b"earlier"
 
 
+def new_address() -> None:
+    """The copies of a move stay its own at another address, unlike those that it has never recorded."""
+    source.s3.create_bucket(Bucket="flat")
+    versioned(source, "deep")
+    source.s3.put_object(Bucket="flat", Key="unrecorded", Body=b"only copy")
+    source.imported("s3://flat")
+    source.s3.delete_object(Bucket="flat", Key="unrecorded")
+    for key in "late", "gone", "client":
+        source.s3.put_object(Bucket="flat", Key=key, Body=b"first")
+    gone = source.s3.put_object(Bucket="deep", Key="late", Body=b"first")["VersionId"]
+    source.imported("--lazy", "--keep-times", "s3://flat", "s3://deep", code=10)
+
+    moved = Store(source.url.replace("127.0.0.1", "localhost"), source.key, source.secret)
+    with tempfile.NamedTemporaryFile("w") as file:
+        print(f"{source.key}:{source.secret}", file=file, flush=True)
+        subprocess.run([KVFS, "target", "add", "source", f"s3+{moved.url}", "--key-file", file.name], check=True)
+    for bucket in "flat", "deep":
+        source.s3.put_object(Bucket=bucket, Key="late", Body=b"second")
+    source.s3.delete_object(Bucket="flat", Key="gone")
+    source.s3.delete_object(Bucket="deep", Key="late", VersionId=gone)
+    here.s3.put_object(Bucket="flat", Key="client", Body=b"of a client")
+
+    report = moved.imported("--lazy", "--compare", "s3://flat/late", code=10)["flat"]
+    assert "not copied yet" in str(report["problems"]), report
+    reports = moved.imported("--keep-times", "--delete", "--yes", "s3://flat", "s3://deep", code=10)
+    for bucket in "flat", "deep":
+        assert (reports[bucket]["copied"], reports[bucket]["deleted"]) == (1, 1), reports
+        assert content(bucket, "late") == b"second"
+    assert (content("flat", "client"), content("flat", "unrecorded")) == (b"of a client", b"only copy")
+
+    # Advice to overwrite names its key.
+    advised = [line for line in reports["flat"]["differences"] if "--overwrite" in line]
+    assert len(advised) == 2, reports
+    for line in advised:
+        assert f"import only s3://{line.partition(':')[0]} with" in line, line
+
+
 class Mock(BaseHTTPRequestHandler):
     """A store whose buckets `noise` and `zeros` are larger than the drive, and that has no space for any object."""
 
@@ -196,3 +234,4 @@ with stores.kvfs() as source:
     after_the_move()
     without_space()
     overwrite(written_at)
+    new_address()

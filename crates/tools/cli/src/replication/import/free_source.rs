@@ -205,7 +205,9 @@ fn confirm(session: &Session<'_>, previews: &[Preview], yes: bool) -> Result<boo
     let without_copy: Amount = previews.iter().map(|preview| preview.without_copy).sum();
     if without_copy.count > 0 {
         loss.warnings.push(format!(
-            "neither store will have the {} whose copies were deleted or replaced in kvfs",
+            "the source also loses the {} whose copies were deleted or replaced in kvfs; such \
+             content survives only if an object in kvfs still has it, as after a rename, a copy, \
+             a change of metadata or a fork",
             versions(without_copy)
         ));
     }
@@ -230,7 +232,7 @@ fn show(out: &mut dyn Write, preview: &Preview) -> io::Result<()> {
     for (found, what) in [
         (
             preview.without_copy,
-            "of these deleted or replaced in kvfs, and then gone from both stores",
+            "of these deleted or replaced in kvfs, and lost unless an object there has the content",
         ),
         (
             preview.locked,
@@ -270,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn the_plan_names_what_stays_and_what_leaves_both_stores() {
+    fn the_plan_names_what_stays_and_what_has_no_copy() {
         let lines = |preview: &Preview| {
             let mut out = Vec::new();
             show(&mut out, preview).unwrap();
@@ -289,6 +291,7 @@ mod tests {
         });
         assert_eq!(text.lines().count(), 3, "{text}");
         assert!(text.contains("1 version (2 B) of these deleted"), "{text}");
+        assert!(text.contains("lost unless an object there"), "{text}");
         assert!(text.contains("such as late"), "{text}");
     }
 

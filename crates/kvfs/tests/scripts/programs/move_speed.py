@@ -49,7 +49,7 @@ def imported(store, machine, *arguments):
 
 def listed(store, bucket):
     pages = store.s3.get_paginator("list_objects_v2").paginate(Bucket=bucket)
-    return [(entry["Key"], entry["ETag"]) for page in pages for entry in page["Contents"]]
+    return [(entry["Key"], entry["ETag"]) for page in pages for entry in page.get("Contents", [])]
 
 
 def pause():
@@ -71,7 +71,8 @@ def pause():
     imported(source, machine, "--lazy", "--compare", "s3://")
     seconds = time.monotonic() - begun
     assert last["copied"] == 2 * len(changed), last
-    assert listed(machine.store(), "docs") == listed(source, "docs")
+    ours = listed(machine.store(), "docs")
+    assert len(ours) == OBJECTS and ours == listed(source, "docs")
     print(
         f"{OBJECTS} objects, 1 % changed: a pause of {seconds:.1f} s, or {seconds * 1e6 / OBJECTS / 60:.1f} min for "
         f"each million versions; --lazy has estimated {first['pause_ms'] / 1000:.1f} s"

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use s3_wire::plans::restore::{Apply, Check, Goal, HistoryGoal, Reach, Scan, Scope, Start};
 use s3_wire::plans::{PARAMETER, PlanRequest};
+use s3_wire::settings::replication::arn_of;
 use s3_wire::xml::Element;
 use sim::process_id::ProcessId::Server;
 use tokio::time::Instant;
@@ -161,7 +162,7 @@ impl World {
                 let warnings = self.status().await.warnings;
                 let advises = warnings.iter().any(|it| it.text.contains("--resync"));
                 if advises && !has_resynced {
-                    let arn = format!("arn%3Akvfs%3As3%3A%3A%3A{REPLICA}");
+                    let arn = arn_of(REPLICA);
                     let resync = format!("PUT /{VERSIONED}?replication-reset&arn={arn}");
                     self.ok(&resync, "").await;
                     has_resynced = true;

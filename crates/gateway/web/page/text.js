@@ -18,7 +18,8 @@ export function size(bytes) {
 }
 
 /** Returns two sizes, such as `10.3 of 64.0 GiB` or `10.3 GiB of 3.64 TiB`. */
-export const part = (bytes, all) => `${unitOf(bytes) === unitOf(all) ? size(bytes).split(' ')[0] : size(bytes)} of ${size(all)}`;
+export const part = (bytes, all) =>
+  `${unitOf(bytes) === unitOf(all) ? size(bytes).split(' ')[0] : size(bytes)} of ${size(all)}`;
 
 /** Returns a time such as `43 s` or `12 min`. */
 export function span(seconds) {
@@ -46,7 +47,8 @@ export function day(text) {
 export const moment = text => (day(text) === 'today' ? `today, ${time(new Date(text))}` : day(text));
 
 /** Returns a message of the store as a full sentence. The name kvfs gets no capital letter. */
-export const sentence = text => `${text.replace(/^(?!kvfs\b)./, it => it.toUpperCase())}${/[.!?]$/.test(text) ? '' : '.'}`;
+export const sentence = text =>
+  `${text.replace(/^(?!kvfs\b)./, it => it.toUpperCase())}${/[.!?]$/.test(text) ? '' : '.'}`;
 
 /** Decodes a part of an address. Some keys of objects are no valid text, and stay encoded. */
 export function decode(part) {

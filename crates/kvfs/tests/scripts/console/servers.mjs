@@ -40,8 +40,8 @@ export async function servers({ tab, store, step, isLong }) {
     const safe = await tab.run(async () => {
       const { titleOf } = await import('/ui/overview.js');
       const data = { state: 'safe', chunks: 1, stripes: 0, disks_may_fail: 1 };
-      return ['safe', 'unprotected', 'checking', 'reduced', 'unreadable', 'unavailable', 'moving', 'newer'].filter(code =>
-        /safe/i.test(titleOf({ data, health: { code } })),
+      return ['safe', 'unprotected', 'checking', 'reduced', 'unreadable', 'unavailable', 'moving', 'newer'].filter(
+        code => /safe/i.test(titleOf({ data, health: { code } })),
       );
     });
     assert.deepEqual(safe, ['safe']);

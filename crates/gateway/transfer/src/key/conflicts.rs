@@ -37,6 +37,13 @@ impl KeyWork<'_> {
             return Ok(Some(format!("{REMOVED_HERE}; to copy it again, {import}")));
         }
 
+        if job.moving.is_moved_in && self.would_replace_later_copy(first) {
+            return Ok(Some(format!(
+                "the source has an earlier version than the one that kvfs has imported, so it may \
+                 be a replica, or restored from a backup; {BY_HAND}"
+            )));
+        }
+
         let newest = self.here.last().filter(|newest| self.is_clients(newest));
         if newest.is_none() && (job.transfer.options.overwrites || !self.is_deleted_here().await?) {
             return Ok(None);
@@ -64,6 +71,14 @@ impl KeyWork<'_> {
     fn undoes_removal(&self, plan: &Plan) -> bool {
         let mut missing = plan.missing.iter().map(|at| &self.source[*at]);
         missing.any(|version| version.is_recorded() && !self.has_copy(version))
+    }
+
+    /// Returns whether a copy of this version would replace the copy of a later original, which may
+    /// have been freed.
+    fn would_replace_later_copy(&self, version: &Version) -> bool {
+        let original = self.here.last().and_then(Version::original);
+        !self.job.has_versions
+            && original.is_some_and(|original| original.modified_ms > version.modified_ms)
     }
 
     /// Returns whether a client has written a version in the target, or has set tags that a new

@@ -23,8 +23,8 @@ const S3_PASSES: u32 = 708;
 /// The same for the 61 tests of users, groups and roles within accounts, in `test_iam.py`.
 const IAM_PASSES: u32 = 55;
 
-/// The tests that cannot pass, by their reasons, which `docs/internals/s3.md` explains. A name can have one
-/// `*`. Any other failure fails the test.
+/// The tests that cannot pass, by their reasons, which `docs/internals/s3.md` explains. A name can
+/// have one `*`. Any other failure fails the test.
 #[rustfmt::skip]
 const EXPECTED_FAILURES: &[(&str, &[&str])] = &[
     ("access logs and torrents are not supported", &[

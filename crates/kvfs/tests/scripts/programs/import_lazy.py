@@ -125,6 +125,12 @@ def overwrite(written_at: float) -> None:
     assert content("both", "outdated") == b"earlier"
 
 
+def set_source(store: Store) -> None:
+    with tempfile.NamedTemporaryFile("w") as file:
+        print(f"{store.key}:{store.secret}", file=file, flush=True)
+        subprocess.run([KVFS, "target", "add", "source", f"s3+{store.url}", "--key-file", file.name], check=True)
+
+
 def new_address() -> None:
     """The copies of a move stay its own at another address, unlike those that it has never recorded."""
     source.s3.create_bucket(Bucket="flat")
@@ -138,9 +144,7 @@ def new_address() -> None:
     source.imported("--lazy", "--keep-times", "s3://flat", "s3://deep", code=10)
 
     moved = Store(source.url.replace("127.0.0.1", "localhost"), source.key, source.secret)
-    with tempfile.NamedTemporaryFile("w") as file:
-        print(f"{source.key}:{source.secret}", file=file, flush=True)
-        subprocess.run([KVFS, "target", "add", "source", f"s3+{moved.url}", "--key-file", file.name], check=True)
+    set_source(moved)
     for bucket in "flat", "deep":
         source.s3.put_object(Bucket=bucket, Key="late", Body=b"second")
     source.s3.delete_object(Bucket="flat", Key="gone")
@@ -160,6 +164,21 @@ def new_address() -> None:
     assert len(advised) == 2, reports
     for line in advised:
         assert f"import only s3://{line.partition(':')[0]} with" in line, line
+
+
+def lagging_replica(replica: Store) -> None:
+    """An earlier version from a replica of the source does not replace a copy whose original may be freed."""
+    for store, body in (replica, b"earlier"), (source, b"later"):
+        store.s3.create_bucket(Bucket="lagging")
+        store.s3.put_object(Bucket="lagging", Key="k", Body=body)
+    set_source(source)
+    source.imported("--lazy", "s3://lagging")
+    subprocess.run(source.command("--free-source", "--yes", "s3://lagging"), env=source.variables(), check=True)
+    until(lambda: not source.imported("--lazy", "--compare", "s3://lagging")["lagging"]["only_at_source"])
+
+    set_source(replica)
+    report = replica.imported("s3://lagging", code=10)["lagging"]
+    assert content("lagging", "k") == b"later" and "an earlier version" in report["differences"][0], report
 
 
 class Mock(BaseHTTPRequestHandler):
@@ -235,3 +254,5 @@ with stores.kvfs() as source:
     without_space()
     overwrite(written_at)
     new_address()
+    with stores.kvfs("replica") as replica:
+        lagging_replica(replica)

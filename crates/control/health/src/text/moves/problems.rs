@@ -14,9 +14,10 @@ use crate::problem::moves::{LostHolders, LostObject, MoveFault, MoveProblem};
 use crate::remedy::Remedy;
 use crate::text::figures::some_of;
 
-/// The step for an error of the source that concerns a single object.
+/// The step for an error of the source that concerns a single object. A delete in this store would
+/// let it free the original, as soon as the source can read that again.
 const FOR_ONE_OBJECT: &str = "If the error names an object, repair that at the source, or else \
-                              give it up here with `kvfs rm`";
+                              give it up by deleting it there";
 
 /// A source that has started on an empty drive responds as if its objects had been deleted.
 const CHECK_THE_SOURCE: &str = "first check that the source is the right store, and has all its \

@@ -160,8 +160,8 @@ impl World {
                     break;
                 }
                 let warnings = self.status().await.warnings;
-                let advises = warnings.iter().any(|it| it.text.contains("--resync"));
-                if advises && !has_resynced {
+                let mut texts = warnings.iter().map(|warning| &warning.text);
+                if !has_resynced && texts.any(|text| text.contains("--resync")) {
                     let arn = arn_of(REPLICA);
                     let resync = format!("PUT /{VERSIONED}?replication-reset&arn={arn}");
                     self.ok(&resync, "").await;

@@ -114,7 +114,7 @@ def fill(minio):
     nth = 0
     while min(used_shares()) < 0.8:
         nth += 1
-        if nth % 10 == 0:
+        if nth % 20 == 0:
             application.upload("photos", f"film-{nth:04}", 6 << 20)
         else:
             application.put("photos", f"photo-{nth:04}", 5000 if nth % 3 == 0 else (2 << 20) + nth)

@@ -39,8 +39,8 @@ impl KeyWork<'_> {
 
         if job.moving.is_moved_in && self.would_replace_later_copy(first) {
             return Ok(Some(format!(
-                "the source has an earlier version than the one that kvfs has imported, so it may \
-                 be a replica, or restored from a backup; {BY_HAND}"
+                "the source's version is not later than the one that kvfs has imported, so it may \
+                 be from a replica, or restored from a backup; {BY_HAND}"
             )));
         }
 
@@ -74,11 +74,11 @@ impl KeyWork<'_> {
     }
 
     /// Returns whether a copy of this version would replace the copy of a later original, which may
-    /// have been freed.
+    /// have been freed. Equal times count too, because some lists have only whole seconds.
     fn would_replace_later_copy(&self, version: &Version) -> bool {
         let original = self.here.last().and_then(Version::original);
         !self.job.has_versions
-            && original.is_some_and(|original| original.modified_ms > version.modified_ms)
+            && original.is_some_and(|original| original.modified_ms >= version.modified_ms)
     }
 
     /// Returns whether a client has written a version in the target, or has set tags that a new

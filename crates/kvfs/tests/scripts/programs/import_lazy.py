@@ -178,7 +178,7 @@ def lagging_replica(replica: Store) -> None:
 
     set_source(replica)
     report = replica.imported("s3://lagging", code=10)["lagging"]
-    assert content("lagging", "k") == b"later" and "an earlier version" in report["differences"][0], report
+    assert content("lagging", "k") == b"later" and "is not later" in report["differences"][0], report
 
 
 class Mock(BaseHTTPRequestHandler):
@@ -194,7 +194,7 @@ class Mock(BaseHTTPRequestHandler):
         url = urllib.parse.urlsplit(self.path)
         bucket, _, key = url.path[1:].partition("/")
         size = 10 * shutil.disk_usage(".").total
-        if self.command == "GET" and key:
+        if self.command == "GET" and "range" in self.headers:
             length = int(self.headers["range"].removeprefix("bytes=0-")) + 1
             self.send_response(206)
             self.send_header("content-length", str(length))

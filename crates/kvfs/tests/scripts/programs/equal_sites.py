@@ -11,7 +11,7 @@ from pathlib import Path
 
 from stores import KVFS, Store, free_address, refusal, start_server, until
 
-IS_RELEASED = "released" in sys.argv
+PROGRAM_OF_B = os.environ["KVFS_LAST_RELEASE_BIN"] if "released" in sys.argv else KVFS
 SECRETS = {
     "APP": "secret-of-the-app",
     "A_TO_B": "secret-from-a-to-b",
@@ -23,8 +23,10 @@ HIDDEN = [*SECRETS.values(), "secret-of-root", "secret-in-a-file", "secret-of-th
 
 def run(line, code=0, **variables):
     """Runs a command, checks its exit code and that it prints no secret, and returns both its outputs."""
+    # The file is applied to each site with the program of its own release.
+    program = PROGRAM_OF_B if line.startswith("apply") and "--store b" in line else KVFS
     done = subprocess.run(
-        [KVFS, *line.split()], env=os.environ | SECRETS | variables, capture_output=True, text=True, check=False
+        [program, *line.split()], env=os.environ | SECRETS | variables, capture_output=True, text=True, check=False
     )
     assert done.returncode == code, f"{line}: exit code {done.returncode}, not {code}\n{done.stdout}{done.stderr}"
     assert not any(secret in done.stdout + done.stderr for secret in HIDDEN), f"{line}: {done.stdout}{done.stderr}"
@@ -350,6 +352,11 @@ key = {{ id = "all-of-{there}", secret_env = "{there.upper()}_TO_{here.upper()}"
         planned = apply(site, text, "--dry-run")
         assert apply(site, text) == planned
         assert apply(site, text) == []
+    if PROGRAM_OF_B != KVFS:
+        # Release 0.9 creates buckets without a public access block.
+        assert differences() == {("bucket", name, "block_public") for name in ("docs", "scratch")}
+        for name in "docs", "scratch":
+            b.s3.put_public_access_block(Bucket=name, PublicAccessBlockConfiguration={"IgnorePublicAcls": True})
     a.s3.put_object(Bucket="docs", Key="a", Body=b"a")
     run("bucket replicate docs --store a --wait 2m")
     assert b.s3.get_object(Bucket="docs", Key="a")["Body"].read() == b"a"
@@ -375,7 +382,7 @@ def mistakes_say_what_to_write():
     refuses("[accounts.admin]\nkey = { id = 'root-a', secret_env = 'OTHER' }", "the root key")
 
 
-a, b = start("a", KVFS), start("b", os.environ["KVFS_LAST_RELEASE_BIN"] if IS_RELEASED else KVFS)
+a, b = start("a", KVFS), start("b", PROGRAM_OF_B)
 for name, site in ("a", a), ("b", b):
     sign_in(name, site.wait(), site.key, site.secret)
     run(f"ready --wait 2m --store {name}")
